@@ -3,14 +3,17 @@
 A *search* (also called an exploration) tries combinations of faults to find *weak spots*: minimal sets of faults that
 break a service. A *trial* is one request with a chosen set of faults, and an *assignment* holds the trials that a node
 is to perform in the next few seconds. Each search belongs to a *task*, an accepted experiment. A *run* is a task's step
-on one node.
+on one node. A *peer* is a running instance of raftchaos; the cluster records each peer as a *node*.
 
 On the leader, `SearchCoordinator` feeds the nodes' trial reports to a `SearchEngine`, answers each report with a new
 assignment, and writes the findings to the replicated log. An engine lives for one Raft term; the next leader creates a
 new one from the logged findings.
 
-On each node, `TrialRelay` sends the proxies' reports to the leader and passes the leader's assignments to the proxies.
-Nothing is acknowledged or resent: a lost report only costs some evidence, and an assignment expires by itself.
+On each node, `TrialRelay` sends the reports of the node's proxies to the leader and passes the leader's assignments to
+those proxies. Nothing is acknowledged or resent: a lost report only costs some evidence, and an assignment expires by
+itself.
+
+This module ignores *sequential* explorations, which apply one set of faults after another to all requests.
 """
 
 from __future__ import annotations
@@ -43,7 +46,10 @@ _MIN_WAIT_SECONDS: Final = 0.001  # The relay waits at least this long, even if 
 
 _POLL_INTERVAL_SECONDS: Final = MIN_WRITE_INTERVAL_SECONDS / 4
 _MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
-"""The minimum time between two assignments for one node. A faster one would replace trials that are still unused."""
+"""The minimum time between two assignments for one node.
+
+An assignment that was sent sooner would replace trials that the node has not performed yet.
+"""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -53,7 +59,7 @@ class TrialReportMessage(PeerMessage, frozen=True):
 
     task: str
     incarnation: Count
-    """The number that identifies the current start of the sending peer."""
+    """The number that identifies the sending peer's current process. It changes whenever the peer restarts."""
     report: TrialReport
 
 
@@ -73,11 +79,13 @@ class TrialRelay:
         self._proxy = proxy
         # The next four dictionaries are keyed by task ID.
         self._runs: dict[str, RunId] = {}
-        self._pending_assignments: dict[str, Assignment] = {}  # The newest assignment waits here for the proxies.
-        # The numbers of the trials whose assignment was replaced before it reached the proxies.
+        # The newest assignment not yet passed to the proxies.
+        self._pending_assignments: dict[str, Assignment] = {}
+        # The identifying numbers of the trials whose assignment was replaced before it reached the proxies.
         self._skipped_trials: dict[str, tuple[int, ...]] = {}
         self._unsent_reports: dict[str, TrialReport] = {}
-        self._last_runs: object = None  # Compared by identity, to detect cheaply that the runs have not changed.
+        # The last seen `state.runs`. Comparing by identity detects changes cheaply.
+        self._last_runs: object = None
         self._wake = asyncio.Event()
         peer.bus.register(AssignmentMessage, self._on_assignment)
         peer.log.on_applied(self._refresh_runs)
@@ -99,6 +107,7 @@ class TrialRelay:
             await wait_for_event(self._wake, timeout)
 
     def _refresh_runs(self) -> None:
+        """Recompute this node's active search runs, and discard the data of tasks that no longer have one."""
         state = self._peer.state
         if state.runs is self._last_runs:
             return
@@ -120,10 +129,13 @@ class TrialRelay:
             self._wake.set()
 
     async def _exchange(self, run: RunId) -> None:
-        """Pass any pending assignment to the proxies, and collect their report. `#0` names the run's first fault."""
+        """Pass any pending assignment to the proxies, and add their report to the task's unsent report.
+
+        The key `RUN#0` identifies the run's first fault, which performs the trials.
+        """
         try:
             report = await self._proxy.exchange_trials(f"{run}#0", self._pending_assignments.pop(run.task, None))
-        # If the proxy process has lost the run, the fault executor handles that.
+        # No recovery is needed here. If the proxy process has lost the run, the component that injects faults reacts.
         except RaftchaosError as error:
             LOGGER.debug("the proxies sent no trial report for run=%s: %s", run, error)
             return
@@ -157,20 +169,29 @@ class _ActiveSearch:
     term: int
     engine: SearchEngine
     checked_at: float
+    """The time at which the findings were last considered for writing to the log."""
     written_at: float
+    """The time at which the findings were last written to the log."""
     dirty: bool = False
     """Whether the findings may have changed since they were last written."""
     next_assignment_at: dict[str, float] = field(default_factory=dict)
+    """The earliest time at which each node may get its next assignment, by node name."""
 
 
 class SearchCoordinator:
     """Runs the searches while this peer is the leader, and is idle otherwise."""
 
     def __init__(self, peer: PeerContext, *, acting: Callable[[], bool]) -> None:
-        """Create the coordinator. `acting` returns whether this peer leads and has applied all earlier findings."""
+        """Create the coordinator.
+
+        Args:
+            peer: The context of this peer.
+            acting: Returns whether this peer is the leader and has applied the log entries of all earlier leaders.
+        """
         self._peer = peer
         self._acting = acting
         self._searches: dict[str, _ActiveSearch] = {}
+        # Set only when the Raft term or status changes.
         self._wake = watch_state(peer, lambda state: None)
         peer.bus.register(TrialReportMessage, self._on_report)
 
@@ -236,9 +257,9 @@ class SearchCoordinator:
 
     @contextmanager
     def _contain_errors(self, task: str) -> Iterator[None]:
-        """Catch any exception and end the task's search.
+        """Catch any exception in the `with` block, and respond by ending the task's search.
 
-        Otherwise the exception would crash this peer, and then each peer that takes over as leader.
+        An uncaught exception would crash this peer, and then each peer that takes over as leader.
         """
         try:
             yield

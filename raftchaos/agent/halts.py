@@ -1,9 +1,11 @@
 """Emergency stops (halts) that take effect without waiting for the replicated log.
 
-A peer that learns of a halt reverts its own faults at once, stores the halt on disk, broadcasts it, and proposes it to
-the log as soon as there is a quorum. The peer that receives the user's request broadcasts the halt without waiting for
-its own disk write, because another peer may be able to store the halt sooner. A peer forgets a halt once the replicated
-state shows that the halt has been *lifted*, that is, canceled.
+A *peer* is a running instance of raftchaos. A peer that learns of a halt reverts its own faults at once, stores the
+halt on disk, and broadcasts it. It also proposes the halt to the replicated log as soon as there is a quorum.
+
+The peer that receives the user's request broadcasts the halt without waiting for its own disk write, because another
+peer may be able to store the halt sooner. A peer forgets a halt once the replicated state shows that the halt has been
+*lifted*, that is, canceled.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from raftchaos.records.record import PeerMessage, Text
 from raftchaos.threads import shielded
 
 _RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
-_DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a halt request waits for the log or the disk.
+_DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a request waits for its halt to be committed or stored.
 
 log = logging.getLogger(__name__)
 
@@ -58,11 +60,11 @@ class LocalHalts:
         self._peer = peer
         self._halts = self._read()
         self._request_ids: dict[str, str] = {}
-        self._callers: dict[str, Caller | None] = {}  # Known only for halts received since the start.
+        self._callers: dict[str, Caller | None] = {}  # Who requested each halt. This is not stored on disk.
         self._persisted_ids = set(self._halts)
         self._listeners: list[Callable[[], None]] = []
         self._wake = asyncio.Event()
-        self._durability_changed = asyncio.Event()  # Set when the log or the file may hold more halts.
+        self._durability_changed = asyncio.Event()  # Set when a halt may have been committed or stored.
         peer.bus.register(HaltMessage, self._on_message)
         peer.log.on_applied(self._on_applied)
         peer.log.on_change(self._wake.set)
@@ -85,7 +87,11 @@ class LocalHalts:
         self._listeners.append(callback)
 
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
-        """Halt this node at once, broadcast the halt, and wait briefly for it to become durable.
+        """Halt this peer at once, broadcast the halt, and wait briefly for it to become durable.
+
+        Returns:
+            The halt's ID, whether the halt is committed, and the names of the peers that were notified, including this
+            one.
 
         Raises:
             UsageError: If `halt_id` is invalid.
@@ -133,7 +139,7 @@ class LocalHalts:
             reason = message.reason[: limits.MAX_REASON_LENGTH]
             origin = message.origin[: limits.MAX_NAME_LENGTH]
             halt = HaltRecord(message.id, reason, origin, int(self._peer.clock.wall() * 1000))
-            # A sender that has restarted no longer knows the caller.
+            # `message.by` is None if the sender has restarted and so no longer knows who requested the halt.
             self._obey(halt, parse_forwarded_caller(message.by))
 
     def _on_applied(self) -> None:
@@ -162,7 +168,7 @@ class LocalHalts:
         return {halt.id: halt for halt in read_record(self._file, formats.HALTS, list[HaltRecord]) or ()}
 
     async def _persist(self) -> None:
-        """Update the file. Halts are obeyed even if the write fails."""
+        """Write the current halts to disk if they have changed. Halts are obeyed even if the write fails."""
         if self._persisted_ids == set(self._halts):
             return
         halts = dict(self._halts)
@@ -207,7 +213,10 @@ class LocalHalts:
             log.warning("the cluster refused the halt %s, but this peer still obeys it: %s", halt_id, outcome.result)
 
     async def _wait_until_durable(self, halt_id: str) -> None:
-        """Wait until the halt would survive a crash: it is in the log or, without a quorum, in the file."""
+        """Wait until the halt would survive a crash, or until the timeout expires.
+
+        With a quorum, this waits for the halt to be committed to the log. Without one, storing it on disk is enough.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_DURABILITY_TIMEOUT_SECONDS):
                 while not self._is_committed(halt_id) and (

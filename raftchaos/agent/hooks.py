@@ -1,9 +1,10 @@
 """Calls the task hooks that are due on this node, and records their results in the replicated log.
 
-A *task* is an accepted experiment, and a *hook* is a request or command that a task triggers at certain points. Hooks
-reuse the code for *probes*, the periodic checks that a child process (the probe process) performs. A hook is attempted
-up to three times. Delivery is at least once: if the node is lost, another node calls the hook again, with the same ID
-in the `Raftchaos-Id` header.
+A *task* is an accepted experiment. A *hook* is a request or command that a task triggers in certain phases. Hooks reuse
+the code for *probes*, which are periodic checks of a service. A child process, the *probe process*, runs both.
+
+A hook is attempted up to three times. Delivery is at least once: if this node fails, another node calls the hook again.
+Every call of an HTTP hook carries the hook's *key*, `TASK/PHASE/INDEX`, in the `Raftchaos-Id` header.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ ID_HEADER: Final = "Raftchaos-Id"
 _MAX_ATTEMPTS: Final = 3
 _PROPOSAL_RETRY_SECONDS: Final = 1.0
 _NO_REPEAT_INTERVAL_SECONDS: Final = 3600.0
-"""A probe interval so long that the probe process in effect calls a hook once, even if the hook is slow."""
+"""The probe interval for hooks. Probes repeat, but this is so long that even a slow hook is in effect called once."""
 
 log = logging.getLogger(__name__)
 
@@ -44,17 +45,19 @@ class HookRunner:
         """
         self._peer = peer
         self._set_probes = set_probes
+        # The dictionaries below are indexed by hook key. `HookCalled` is the command that records a hook's result.
         self._due_calls: dict[str, HookCalled] = {}
         self._probes: dict[str, ResolvedProbe] = {}  # The probe for each hook that is due.
         self._failure_counts: dict[str, int] = {}
-        self._retry_counts: dict[str, int] = {}  # The number of failures before the latest attempt.
+        self._retry_counts: dict[str, int] = {}  # The number of retries that have been started.
         self._results: dict[str, HookCalled] = {}
+        # The tasks and nodes at the last refresh.
         self._last_inputs: tuple[object, object] = None, None
         self._wake = asyncio.Event()
         peer.log.on_applied(self._refresh)
 
     def on_result(self, key: str, failure: ProbeFailure | None) -> None:
-        """Record the result of calling a hook, and schedule another attempt if it failed."""
+        """Record the result of calling a hook. If the call failed and attempts remain, schedule a retry."""
         if key not in self._due_calls or key in self._results:
             return
         self._failure_counts[key] = 0 if failure is None else self._failure_counts.get(key, 0) + 1
@@ -74,8 +77,8 @@ class HookRunner:
     def _update_probes(self) -> None:
         """Send the unfinished hooks to the probe process.
 
-        The probe process runs a probe at once whenever the probe's definition changes. Each retry therefore shortens
-        the interval by one second, only to make the definition differ.
+        The probe process runs a probe at once whenever the probe's definition changes. To trigger a retry, this method
+        therefore changes the definition by subtracting the retry count from the interval.
         """
         self._set_probes(
             {
@@ -116,15 +119,16 @@ class HookRunner:
 
     def _add_due_hooks(self, task: Task) -> None:
         """Add the hooks of a task that are due and have not been called yet."""
-        trigger = task.hook_phase
-        assert trigger is not None
-        called_indexes = {call.hook for call in task.hook_calls if call.at is trigger}
+        phase = task.hook_phase
+        assert phase is not None
+        # `call.hook` is the index of a called hook, and `call.at` its phase. `hook.at` holds all phases of a hook.
+        called_indexes = {call.hook for call in task.hook_calls if call.at is phase}
         for index, hook in enumerate(task.orchestration.hooks):
-            if trigger in hook.at and index not in called_indexes:
-                key = f"{task.id}/{trigger}/{index}"
+            if phase in hook.at and index not in called_indexes:
+                key = f"{task.id}/{phase}/{index}"
                 probe = hook.action
                 if probe.type == "http":
                     headers = {**(probe.parameters.get("headers") or {}), ID_HEADER: key}
                     probe = replace(probe, parameters={**probe.parameters, "headers": headers})
-                self._due_calls[key] = HookCalled(task.id, index, trigger)
+                self._due_calls[key] = HookCalled(task.id, index, phase)
                 self._probes[key] = probe

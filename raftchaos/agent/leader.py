@@ -1,11 +1,13 @@
 """The duties of the Raft leader: renewing leases, marking silent nodes as failed, and running the planner.
 
-A *lease* is the time until which a node may keep its faults active. The *planner* computes the commands that advance
-the *tasks* (accepted experiments). It decides on the basis of *samples*, the probe results that the nodes send. An
-*incarnation* is one start of a peer.
+A *peer* is a running instance of raftchaos; the cluster records each peer as a *node*. An *incarnation* is a number
+that changes whenever a peer restarts. A *lease* is a node's time-limited permission to keep faults active.
+
+The *planner* computes the commands that advance the *tasks* (accepted experiments). It consults the *evaluator*, which
+assesses the *samples*: the results of the service checks that the nodes perform.
 
 Nodes send pings, and the leader renews their leases with pongs. Before it sends pongs, the leader confirms with a
-majority that it still leads; one such *round* serves all waiting pings.
+majority that it still leads. This confirmation is called a *round*, and one round serves all waiting pings.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from raftchaos.errors import NoQuorum
 from raftchaos.model.state.nodes import NodeStatus
 
 _ROUND_TIMEOUT_SECONDS: Final = 1.0  # After this, the round is abandoned in favor of newer pings.
-# Applies only to large clusters, where many pings should share one round.
+# The pause between two rounds, which lets many pings share one round. It applies only to large clusters.
 _MIN_ROUND_INTERVAL_SECONDS: Final = 0.1
 _IDLE_TICK_SECONDS: Final = 1.0  # The tick interval while there are no tasks and all nodes are healthy.
 
@@ -43,14 +45,18 @@ class _LeaderTerm:
         self.term = term
         self.leases = LeaderLeases(term, now)
         self.evaluator = SteadyStateEvaluator()
-        self.last_sample: dict[str, tuple[int, int]] = {}  # Per node: (incarnation, sample number).
+        # For each node, its incarnation and the sequence number of the last sample received from it.
+        self.last_sample: dict[str, tuple[int, int]] = {}
         self.is_announced = False  # Whether `LeaderStarted` has been proposed.
         self.proposed_at: dict[bytes, float] = {}  # The times of recent proposals, by encoded command.
-        self.batch_index = 0  # The log index of the last entry in the planner's latest batch.
+        self.batch_index = 0  # The log index of the last command that the planner has proposed.
         self.batch_proposed_at = float("-inf")
 
     def is_batch_pending(self, now: float, applied_index: int) -> bool:
-        """Return whether the planner's latest commands still await being applied. Planning again would repeat them."""
+        """Return whether the planner's latest commands were proposed recently and have not been applied yet.
+
+        Planning again during that time would repeat those commands.
+        """
         return applied_index < self.batch_index and now - self.batch_proposed_at < limits.PROPOSAL_RETRY_DELAY
 
     def expire_proposals(self, now: float) -> None:
@@ -61,11 +67,11 @@ class _LeaderTerm:
 
 
 class Leader:
-    """The leader's side of the lease protocol and of planning. It runs on every peer, but acts only on the leader.
+    """The leader's side of the lease protocol and of planning. Every peer has an instance, but only the leader's acts.
 
     A new leader acts only once its own `LeaderStarted` command has been applied locally. By then all commands of
     earlier leaders have been applied too, and the state machine rejects any further commands from those leaders. A
-    deposed leader discards the state of its term, and its commands are neither forwarded nor retried.
+    deposed leader discards the state of its term. It neither retries its commands nor forwards them to the new leader.
     """
 
     def __init__(self, peer: PeerContext, plan: Planner = plan) -> None:
@@ -130,7 +136,8 @@ class Leader:
     def _on_samples(self, sender: str, message: SampleBatch) -> None:
         """Pass a node's samples to the evaluator, skipping duplicates, and acknowledge them.
 
-        Samples that arrive before this leader knows the phase of each task are ignored; the node sends them again.
+        Until this leader has applied the entries of earlier terms, it does not know the phase of each task. It ignores
+        samples during that time, and the node sends them again later.
         """
         leadership = self._current_leadership(self._peer.log.status())
         state = self._peer.state
@@ -209,8 +216,8 @@ class Leader:
             leadership.expire_proposals(now)
             due_commands = leadership.leases.due_commands(now, self._peer.state)
             if int(self._peer.clock.wall() * 1000) < self._peer.state.leader_ms:
-                # The clock was set back. Timeouts count from the time of `LeaderStarted`, which now lies in the future,
-                # so propose that command again.
+                # The wall clock was set back. Timeouts count from `leader_ms`, the time of the last `LeaderStarted`.
+                # That time now lies in the future, so propose the command again to reset it.
                 due_commands.append(LeaderStarted(leadership.term, status.name))
             self._propose_due(leadership, now, due_commands)
             self._plan_next(leadership, now, status)
@@ -231,7 +238,7 @@ class Leader:
             leadership.batch_proposed_at = now
 
     def _propose_due(self, leadership: _LeaderTerm, now: float, commands: list[Command]) -> bool:
-        """Propose the commands that were not proposed recently, and return whether any was proposed.
+        """Propose the commands that were not proposed recently, and return whether this call proposed any.
 
         A recent proposal is either still pending or was rejected, so repeating it at once would only fill the log.
         """

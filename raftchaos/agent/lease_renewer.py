@@ -1,7 +1,10 @@
 """Renews this node's lease by pinging the leader, and notifies listeners of renewals and expiry.
 
-A *lease* is the leader's time-limited permission to keep faults active. An *epoch* identifies one uninterrupted lease.
-A *run* is one step of an experiment on one node, and an *incarnation* is one start of the peer.
+A *lease* is a time-limited permission from the leader to keep faults active. An *epoch* identifies one uninterrupted
+lease. A *run* is one step of an experiment on one node.
+
+A *peer* is a running instance of raftchaos; the cluster records each peer as a *node*. An *incarnation* is a number
+that changes whenever a peer restarts.
 """
 
 from __future__ import annotations
@@ -35,8 +38,9 @@ class LeaseListener(Protocol):
 class LeaseRenewer:
     """The node's side of the lease protocol.
 
-    Pinging begins as soon as the local state shows this node's registration. A ping is sent every
-    `limits.PING_INTERVAL` seconds, and immediately when the leader changes. The leader pings itself in the same way.
+    Pinging begins as soon as this node's copy of the replicated state shows that the node is registered. A ping is sent
+    every `limits.PING_INTERVAL` seconds, and immediately when the leader changes. If this node is the leader, it pings
+    itself.
     """
 
     def __init__(
@@ -51,7 +55,7 @@ class LeaseRenewer:
         Args:
             peer: The context of this peer.
             health: Returns the reasons why this node is degraded, if any.
-            reverting: Returns the IDs of the runs whose revert has failed so far.
+            reverting: Returns the IDs of the runs whose faults are not reverted yet because every attempt has failed.
         """
         self.lease = NodeLease()
         self._peer = peer
@@ -99,6 +103,7 @@ class LeaseRenewer:
         ping = Ping(
             self._peer.name,
             self._peer.incarnation,
+            # The ID of the peer's data directory.
             self._peer.directory,
             seq=self.lease.ping(now),
             applied_index=self._peer.log.status().applied_index,

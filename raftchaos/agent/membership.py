@@ -1,15 +1,16 @@
-"""Changes to the cluster's membership. Any peer accepts a request, and the leader applies them one at a time.
+"""Changes to the cluster's membership. Any peer accepts requests for changes, and the leader applies them in turn.
 
-The *registry* is the list of nodes in the replicated state. It is separate from the list of Raft *members*. A member is
-either a *voter*, which takes part in elections, or an *observer*, which only receives the log.
+A *peer* is a running instance of raftchaos. The *registry*, a part of the replicated state, has an entry for each peer;
+these entries are called *nodes*. The registry is separate from the list of Raft *members*. A member is either a
+*voter*, which takes part in elections, or an *observer*, which only receives the log.
 
 A join is answered as soon as the leader has entered the new peer's name and data directory ID in the registry. The
-leader then brings the peer up to date and makes it a voter. The peer becomes an observer instead if it asked to be one,
-or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes if
-the leader fails halfway.
+leader then sends the log to the peer and makes the peer a voter. The peer becomes an observer instead if it asked to be
+one, or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes
+if the leader fails halfway.
 
-Removals and promotions are answered once they are complete. A removal preempts a join in progress, which may be waiting
-for a peer that never connects.
+Removals and promotions are answered once they are complete. A removal interrupts a join in progress, because the join
+may be waiting for a peer that never connects.
 """
 
 from __future__ import annotations
@@ -39,11 +40,16 @@ from raftchaos.model.api.cluster import JoinBody, Quorum
 from raftchaos.model.state.roles import Role
 from raftchaos.records.record import PeerMessage
 
-_PROMOTION_TIMEOUT_SECONDS: Final = 5.0  # Short, because an observer has most of the log and other changes must wait.
+_PROMOTION_TIMEOUT_SECONDS: Final = 5.0
+"""The time limit for promoting an observer to a voter.
+
+It is short because an observer already has most of the log, and because a promotion blocks all other changes.
+"""
 _MAX_PENDING_REQUESTS: Final = 64
 _MAX_REMEMBERED_RESPONSES: Final = 4 * _MAX_PENDING_REQUESTS
 _RETRY_INTERVAL_SECONDS: Final = 1.0  # Requests are repeated because the leader may have changed.
-_ABANDONED_REMOVAL_SECONDS: Final = limits.MEMBERSHIP_TIMEOUT + 5.0  # After this, the leader completes the removal.
+_ABANDONED_REMOVAL_SECONDS: Final = limits.MEMBERSHIP_TIMEOUT + 5.0
+"""The time after which the leader completes the removal of a Raft member that is missing from the registry."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -55,13 +61,13 @@ class MembershipRequest(PeerMessage, frozen=True):
     action: Literal["join", "observe", "promote", "remove"]
     name: str
     directory: str = ""
-    """The data directory ID of the peer to add or remove. Empty matches any directory."""
+    """The data directory ID of the peer to add or remove. In a removal, an empty ID matches any directory."""
     raft_address: str = ""
     api_address: str = ""
     key: str = ""
     """The hash of the joining peer's public key, or empty if it requests no certificate."""
     caller: Any = None
-    """The caller who requested the change."""
+    """The user, program or peer that requested the change."""
 
 
 class MembershipResponse(PeerMessage, frozen=True):
@@ -124,17 +130,20 @@ class MembershipManager:
         await self._send_request(MembershipRequest(self._peer.request_ids.next(), "promote", name, caller=CALLER.get()))
 
     async def remove(self, name: str) -> None:
-        """Ask the leader to remove the peer that now has this name. Raises `NotFound`, `Refused` or `NoQuorum`."""
+        """Ask the leader to remove the peer with this name. Raises `NotFound`, `Refused` or `NoQuorum`.
+
+        The request includes the peer's data directory ID, so it cannot remove a later peer of the same name.
+        """
         node = self._peer.state.nodes.get(name)
-        directory = "" if node is None else node.data_directory_id
+        directory_id = "" if node is None else node.data_directory_id
         try:
             await self._send_request(
-                MembershipRequest(self._peer.request_ids.next(), "remove", name, directory, caller=CALLER.get())
+                MembershipRequest(self._peer.request_ids.next(), "remove", name, directory_id, caller=CALLER.get())
             )
         except NotFound:
             if node is None:
                 raise
-            # The node is gone: a leader removed it, but failed before it could respond.
+            # The node existed when the request was made, so a leader removed it but failed before it could respond.
 
     async def _send_request(self, request: MembershipRequest) -> None:
         """Send a request to the current leader repeatedly until it is answered, and raise any error in the response.
@@ -226,7 +235,8 @@ class MembershipManager:
         address = request.raft_address
         members = _members(self._peer.log.status())
         if name in members and name not in self._peer.state.nodes:
-            # The old member may have voted, so a peer with another data directory must not take its place.
+            # The member that is being removed may have voted. A peer with another data directory has no record of those
+            # votes, so it must not take that member's place.
             raise Refused(
                 f"{name} is being removed, but is still a member",
                 hint=f"run `raftchaos node remove {name}` again, then join",
@@ -235,7 +245,8 @@ class MembershipManager:
         if name not in members:
             self._joining_peers[name] = _JoiningPeer(address, request.action == "observe")
             self._wake.set()
-        elif request.key or _is_admin():  # A caller with only a join token must not move a member.
+        elif request.key or _is_admin():
+            # A join token alone does not permit changing the address of an existing member.
             self._peer.log.set_address(name, address)
 
     async def _promote(self, name: str) -> None:
@@ -261,7 +272,7 @@ class MembershipManager:
 
         Raises:
             NotFound: If there is no such peer.
-            Refused: If nothing was changed, because the remaining voters would have no quorum.
+            Refused: If the remaining voters would have no quorum. Nothing has been changed in that case.
             OutcomeUnknown: If the peer has left the registry but is still a Raft member. `_finish_removals` will
                 complete the removal, so it must not be reported as refused.
         """
@@ -292,9 +303,9 @@ class MembershipManager:
     async def _finish_removals(self) -> None:
         """Complete removals that were abandoned because both the leader and the requesting peer failed.
 
-        Such a member is missing from the registry, but would still count toward majorities unnoticed. New peers are not
-        mistaken for such members: a joining peer enters the registry before it becomes a member, and the peer that
-        founds a cluster registers as soon as it leads.
+        An abandoned removal leaves a Raft member that is missing from the registry but still counts toward majorities.
+        New peers are not mistaken for such members: a joining peer enters the registry before it becomes a member, and
+        the peer that founds a cluster registers as soon as it leads.
         """
         loop = asyncio.get_running_loop()
         unregistered_since: dict[str, float] = {}
@@ -323,7 +334,7 @@ class MembershipManager:
                     await self._add_member(name, joiner)
 
     async def _add_member(self, name: str, joiner: _JoiningPeer) -> None:
-        """Bring a peer up to date and add it as a voter or an observer.
+        """Send the log to a joining peer, and add the peer as a voter or an observer.
 
         The peer becomes an observer if it asked to be one, or if there are enough voters. If a removal interrupts this
         method, the peer is queued again.
@@ -351,7 +362,7 @@ def _members(status: ReplicaStatus) -> tuple[str, ...]:
 
 
 def _check_quorum_without(name: str, quorum: Quorum) -> None:
-    """Raise `Refused` if the remaining voters would have no quorum without this one."""
+    """Raise `Refused` if removing the voter `name` would leave the remaining voters without a quorum."""
     remaining_voters = [voter for voter in quorum.voters if voter != name]
     if not remaining_voters:
         raise Refused(f"{name} is the last voter and cannot be removed", hint="stop the peer instead")
@@ -366,5 +377,6 @@ def _check_quorum_without(name: str, quorum: Quorum) -> None:
 
 
 def _is_admin() -> bool:
+    """Return whether the current request has admin rights. A request without a caller comes from a peer itself."""
     caller = CALLER.get()
     return caller is None or caller.allows(Role.ADMIN)

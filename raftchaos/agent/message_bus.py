@@ -16,7 +16,10 @@ M = TypeVar("M", bound=PeerMessage)
 
 
 class MessageBus:
-    """Sends messages and dispatches incoming ones. It is the only message handler of the replicated log."""
+    """Sends messages and dispatches incoming ones.
+
+    The replicated log owns the Raft connections, and passes every incoming message to this bus.
+    """
 
     def __init__(self, replicated_log: ReplicatedLog) -> None:
         self._log = replicated_log
@@ -34,7 +37,7 @@ class MessageBus:
     def _on_message(self, sender: str, message: dict[str, Any]) -> None:
         registration = self._handlers.get(str(message.get("type")))
         if registration is None:
-            return  # Another release may have more message types.
+            return  # The sender may run a release of raftchaos that has additional message types.
         message_class, handler = registration
         try:
             parsed = msgspec.convert(message, message_class)

@@ -1,6 +1,7 @@
 """Finds the Kubernetes pods that have replaced the target pods of a running task.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A task's `orchestration` is its
+experiment document, and a `Progress` combines a task with its runs.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raftchaos.model.state.statuses import TaskStatus
 
 _MIN_LOOKUP_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kubernetes.
 _REPLACEMENT_TIMEOUT_SECONDS: Final = 60.0
-"""The time that Kubernetes gets to restore the number of pods.
+"""How long after a task's latest run to wait for Kubernetes to restore the number of pods.
 
 After that, the task continues with the pods that exist. If there are none, the task's next run fails for lack of pods.
 """
@@ -29,7 +30,7 @@ LOGGER = logging.getLogger(__name__)
 
 
 class PodReplacementFinder:
-    """Proposes new target pods for tasks that cannot continue without them. It acts only on the leader."""
+    """Proposes new target pods for tasks that need them in order to continue. It acts only on the Raft leader."""
 
     def __init__(
         self,
@@ -48,11 +49,12 @@ class PodReplacementFinder:
         """Look for replacement pods until cancelled."""
         while True:
             self._wake.clear()
-            term = self._peer.state.term  # Read before the lookup, during which the leader may change.
-            waiting_tasks = self._tasks_needing_pods() if self._acting() else []
-            for progress in waiting_tasks:
+            # Read the Raft term now, because the leader may change during a lookup.
+            term = self._peer.state.term
+            waiting_progresses = self._tasks_needing_pods() if self._acting() else []
+            for progress in waiting_progresses:
                 await self._replace_pods(term, progress)
-            if waiting_tasks:
+            if waiting_progresses:
                 await asyncio.sleep(_MIN_LOOKUP_INTERVAL_SECONDS)
             else:
                 await self._wake.wait()
@@ -66,22 +68,27 @@ class PodReplacementFinder:
         return [progress for progress in progresses if progress.needs_pod_lookup]
 
     async def _replace_pods(self, term: int, progress: Progress) -> None:
+        """Look up a task's current pods and write them to the replicated log, unless more pods may still appear."""
         task = progress.task
         steps = progress.task.orchestration.steps
         waited_seconds = self._peer.clock.wall() - progress.last_ended_ms / 1000
-        pods = [step.pods for step in steps]
+        pods_by_step = [step.pods for step in steps]
         try:
-            pods = [step.pods for step in (await self._resolve_pods(task.orchestration)).steps]
+            pods_by_step = [step.pods for step in (await self._resolve_pods(task.orchestration)).steps]
         except RaftchaosError as error:
             if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS:
                 return
             LOGGER.warning("found no replacement for the pods of task=%s: %s", task.id, error.message)
-        next_progress = progress.for_next_runs
-        steps_missing_pods = [index for index, step_pods in enumerate(pods) if len(step_pods) < len(steps[index].pods)]
+        upcoming_iteration = progress.for_next_runs
+        steps_lacking_pods = [
+            index for index, step_pods in enumerate(pods_by_step) if len(step_pods) < len(steps[index].pods)
+        ]
         # Keep waiting for Kubernetes if a step that has yet to run has fewer pods than before.
-        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(map(next_progress.is_over, steps_missing_pods)):
+        if waited_seconds < _REPLACEMENT_TIMEOUT_SECONDS and not all(
+            map(upcoming_iteration.is_over, steps_lacking_pods)
+        ):
             return
         try:
-            await self._peer.write(ReplacePods(term, task.id, pods, progress.last_ended_ms))
+            await self._peer.write(ReplacePods(term, task.id, pods_by_step, progress.last_ended_ms))
         except RaftchaosError as error:  # The next iteration or the next leader retries.
             LOGGER.warning("the pods of task=%s could not be replaced: %s", task.id, error)

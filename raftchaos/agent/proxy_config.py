@@ -1,7 +1,7 @@
 """The stored configuration of a proxy, its validation, and the creation of its listening socket.
 
 The *upstream* is the service to which a proxy forwards connections. A *clustered* upstream, such as Kafka, has several
-servers and needs one extra proxy for each.
+servers and needs one extra proxy for each. A *peer* is the running instance of raftchaos that owns the proxy.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ SocketAddress = tuple[Any, ...]
 """A numeric address in the form that `socket.bind` takes."""
 
 _LOOPBACK_ALIASES: Final = dict.fromkeys(("localhost", "0.0.0.0", "::"), "127.0.0.1")
-"""Hosts that a client or listener on this machine treats as 127.0.0.1."""
+"""Host names and wildcard addresses that count as 127.0.0.1 when a proxy's address is compared with its upstream's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +53,7 @@ class ProxyConfig:
     """The actual listen address."""
     upstream: str
     certificate: str = ""
-    """The path of the certificate that the proxy presents to clients."""
+    """The path of the certificate that the proxy presents to clients, or `AUTO_CERTIFICATE` to generate one."""
     key: str = ""
     """The path of that certificate's private key."""
     ca: str = ""
@@ -61,15 +61,17 @@ class ProxyConfig:
     client_certificate: str = ""
     """The path of the client certificate that the proxy presents to the upstream."""
     tls: str = ""
-    """The handling of TLS that PostgreSQL or MySQL negotiates within its own protocol: one of `INNER_TLS_MODES`, or
-    empty.
+    """How the proxy handles a PostgreSQL or MySQL client that asks to upgrade its connection to TLS.
+
+    The value is one of `INNER_TLS_MODES`, or empty. This TLS is called *inner* because it is negotiated within the
+    database protocol.
     """
     toxiproxy_name: str = ""
     """The proxy's name in the toxiproxy-compatible API, or empty if that API has never created or changed the proxy."""
     own_certificate: str = ""
     """The certificates (PEM) that clients must trust, if this peer has generated the proxy's certificate."""
     cluster: str = ""
-    """The host and port range of the proxies for a clustered upstream's servers, or empty for a single server."""
+    """For a clustered upstream, the host and port range on which the extra proxies listen. Otherwise empty."""
 
     @property
     def server_proxies(self) -> dict[str, str]:
@@ -96,11 +98,11 @@ def validate_proxy(config: ProxyConfig) -> None:
     """Raise `UsageError` if a name, address or certificate is invalid. This reads the proxy's TLS files."""
     listen = config.listen
     upstream = config.upstream
-    files = config.tls_files
+    tls_settings = config.tls_files
     for name in (config.name, *config.server_proxies):
         if not is_proxy_name(name):
             raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
-    if config.cluster and files.certificate == AUTO_CERTIFICATE:
+    if config.cluster and tls_settings.certificate == AUTO_CERTIFICATE:
         raise UsageError(
             f"a cluster needs a certificate file instead of {AUTO_CERTIFICATE}, "
             "because its servers have different names"
@@ -111,11 +113,11 @@ def validate_proxy(config: ProxyConfig) -> None:
     canonical_upstream_host = _LOOPBACK_ALIASES.get(upstream_host, upstream_host)
     if listen_port == upstream_port and canonical_listen_host == canonical_upstream_host:
         raise UsageError(f"the proxy and its service must have different addresses, but both are {listen}")
-    if files.tls:
+    if tls_settings.tls:
         _validate_inner_tls(config)
-    if files.certificate != AUTO_CERTIFICATE:
-        check_certificate(files.certificate, files.key)
-    elif files.key or not uses_https or is_ip_address(upstream_host):
+    if tls_settings.certificate != AUTO_CERTIFICATE:
+        check_certificate(tls_settings.certificate, tls_settings.key)
+    elif tls_settings.key or not uses_https or is_ip_address(upstream_host):
         raise UsageError(
             f"cannot use the certificate {AUTO_CERTIFICATE} for {upstream}: "
             "it requires an https:// service address with a host name, and no key file"
@@ -128,8 +130,8 @@ def validate_proxy(config: ProxyConfig) -> None:
             "but programs still connect to the service's port",
         )
     if uses_https:
-        check_upstream_tls_files(files.ca, files.client_certificate)
-    elif files.ca or files.client_certificate:
+        check_upstream_tls_files(tls_settings.ca, tls_settings.client_certificate)
+    elif tls_settings.ca or tls_settings.client_certificate:
         raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
 
 
@@ -154,26 +156,29 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
 
 
 async def call_resolving(address: str, function: Callable[..., T], *arguments: object) -> T:
-    """Call a function that resolves `address`. Use a thread for a host name, because its lookup may take seconds."""
+    """Return `function(*arguments)`, where `function` resolves `address`.
+
+    If the address has a host name, the call runs in a thread, because the lookup may take seconds.
+    """
     if is_ip_address(parse_address(address, any_port=True)[0]):
         return function(*arguments)
     return await asyncio.to_thread(function, *arguments)
 
 
 def listen_on(address: str) -> socket.socket:
-    """Return a non-blocking listening socket. At `[::]` it also accepts IPv4.
+    """Return a non-blocking listening socket. A socket that listens on `[::]` also accepts IPv4 connections.
 
     Raises:
-        HostEnvironmentError: If the address cannot be resolved or bound. In the latter case, the error's details hold
-            the numeric `address` and the system's `reason`.
+        HostEnvironmentError: If the address cannot be resolved or bound. If it cannot be bound, the error's details
+            hold the numeric `address` and the system's `reason`.
     """
     family, sockaddr = resolve_listen_address(address)
     sock = None
     try:
         sock = _bind(family, sockaddr)
         if sockaddr[1] == 0:
-            # Bind again, explicitly, to the port that the kernel chose. Only an explicitly bound port stays reserved
-            # while the socket is not listening, as during the fault `connection_refused`.
+            # Bind again, explicitly, to the port that the kernel chose. The fault `connection_refused` makes the socket
+            # stop listening, and only an explicitly bound port stays reserved during that time.
             with sock:
                 sock = _bind(family, sock.getsockname())
         sock.listen(limits.PROXY_BACKLOG)
@@ -209,7 +214,7 @@ def resolve_listen_address(address: str) -> tuple[int, SocketAddress]:
         candidates = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except OSError as error:
         raise HostEnvironmentError(f"cannot listen on {address}: {error.strerror or error}") from error
-    # Prefer IPv4: `localhost` also resolves to ::1, but users mean the address on which services listen.
+    # Prefer IPv4. `localhost` resolves to both 127.0.0.1 and ::1, but users usually mean 127.0.0.1.
     family, _, _, _, sockaddr = min(candidates, key=lambda candidate: candidate[0] != socket.AF_INET)
     return family, sockaddr
 

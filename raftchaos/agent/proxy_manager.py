@@ -1,14 +1,18 @@
 """Manages the proxies of this node: their stored configuration and their listening sockets.
 
+A *peer* is a running instance of raftchaos; the replicated *node registry* records each peer as a *node*. This module
+runs in the peer's main process, and a child process, the *proxy process*, relays the traffic.
+
 The main process owns each socket and passes a copy to the proxy process, so that a restart of the proxy process drops
-connections but keeps the port. A restarted main process takes the sockets back from a proxy process that survived.
+connections but keeps the port. If the main process restarts while the proxy process keeps running, the main process
+*inherits* the sockets from the proxy process.
 
 The *upstream* is the service to which a proxy forwards connections. In this module, a *cluster* is an upstream with
 several servers, such as Kafka. A cluster has one *primary proxy*, to which clients connect first, and one *server
 proxy* for each server.
 
-`ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists them, so that other peers
-know the impact of losing this node.
+`ProxyUsageTracker` finds the proxies that have had traffic recently. The node registry lists those proxies, so that
+other peers know which traffic a failure of this node would interrupt.
 """
 
 from __future__ import annotations
@@ -112,12 +116,14 @@ class ProxyManager:
         return config is not None and listen in (config.requested_listen, config.listen) and upstream == config.upstream
 
     async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
-        """Start the stored proxies and the configured ones, which take precedence.
+        """Start the stored proxies and those in `configured`. A configured proxy replaces a stored one of the same
+        name.
 
-        If another program has taken the port of a proxy that is only stored, the other proxies start without it.
+        If a stored proxy is not in `configured` and another program has taken its port, that proxy is skipped.
 
         Args:
-            configured: Tuples of name, listen address, upstream, the fields of `TlsFiles`, and cluster.
+            configured: One tuple per proxy, with its name, listen address, upstream, the fields of `TlsFiles`, and, for
+                a cluster, the host and port range of the server proxies.
 
         Raises:
             HostEnvironmentError: If a configured proxy cannot listen on its address.
@@ -129,9 +135,9 @@ class ProxyManager:
             try:
                 for name, listen, upstream, *options in configured:
                     tls_field_count = len(TlsFiles._fields)
-                    files = TlsFiles(*options[:tls_field_count])
-                    cluster = "".join(options[tls_field_count:])
-                    config = ProxyConfig(name, listen, listen, upstream, *files, cluster=cluster)
+                    tls_files = TlsFiles(*options[:tls_field_count])
+                    cluster_ports = "".join(options[tls_field_count:])
+                    config = ProxyConfig(name, listen, listen, upstream, *tls_files, cluster=cluster_ports)
                     await asyncio.to_thread(validate_proxy, config)
                     configured_names.add(name)
                     await self._configure(config, inherited_sockets)
@@ -175,7 +181,7 @@ class ProxyManager:
         Raises:
             NotFound: If there is no such proxy.
             UsageError: If `listen` is invalid.
-            HostEnvironmentError: If its host cannot be resolved.
+            HostEnvironmentError: If the host in `listen` cannot be resolved.
         """
         parse_address(listen, any_port=True)
         _, sockaddr = await call_resolving(listen, resolve_listen_address, listen)
@@ -189,9 +195,9 @@ class ProxyManager:
 
         Args:
             files: The fields of `TlsFiles`. The files are reloaded whenever they change.
-            called: The name by which the proxy is called in the toxiproxy-compatible API.
-            cluster: The host and port range for the server proxies, or empty for a single server.
-            keep: If false, the proxy is not written to disk until the next `save`.
+            called: The proxy's name in the toxiproxy-compatible API.
+            cluster: The host and port range for the server proxies, or empty if the upstream is a single server.
+            keep: Whether to write the proxy to disk now. If false, the next `save` writes it.
 
         Raises:
             UsageError: If a name, address or certificate is invalid.
@@ -248,12 +254,13 @@ class ProxyManager:
     async def change(self, name: str, listen: str, upstream: str) -> ProxyConfig:
         """Change a proxy's addresses at the request of the toxiproxy-compatible API.
 
-        From then on, the proxy counts as created through that API. Its connections are closed and its faults end.
+        The proxy's connections are closed and its faults end. The proxy also gets a `toxiproxy_name`, as if that API
+        had created it.
 
         Raises:
             NotFound: If there is no such proxy.
             UsageError: If an address is invalid.
-            HostEnvironmentError: If the proxy cannot listen on the new address. It keeps its old settings.
+            HostEnvironmentError: If the proxy cannot listen on the new address. The proxy then keeps its old settings.
         """
         async with self._lock:
             previous = self._require(name)
@@ -264,7 +271,8 @@ class ProxyManager:
             else:
                 requested_listen = actual_listen = listen
             await self._stop_or_restore(previous)
-            self._drop(name)  # Close first, because the new address may be another spelling of the old one.
+            # Close the old socket first, because both addresses may resolve to the same one.
+            self._drop(name)
             self._configs[name] = replace(
                 previous,
                 requested_listen=requested_listen,
@@ -284,6 +292,7 @@ class ProxyManager:
             return self._configs[name]
 
     def _require(self, name: str) -> ProxyConfig:
+        """Return a proxy's configuration. Raises `NotFound`, or `Refused` if `name` is a server proxy."""
         if primaries := [primary for primary, server_proxies in self.clusters().items() if name in server_proxies]:
             raise Refused(
                 f"the proxy {name} is a part of the cluster {primaries[0]}",
@@ -337,9 +346,11 @@ class ProxyManager:
             )
         except RaftchaosError as error:
             announced = AnnouncedServers(problems=(str(error),))
-        servers = dict(zip(server_proxies, announced.servers, strict=False))
+        server_by_proxy = dict(zip(server_proxies, announced.servers, strict=False))
         return [replace(primary, problems=announced.problems)] + [
-            ProxyRecord(name, listen, servers.get(name, ""), None, primary.certificate, bootstrap_proxy=primary.name)
+            ProxyRecord(
+                name, listen, server_by_proxy.get(name, ""), None, primary.certificate, bootstrap_proxy=primary.name
+            )
             for name, listen in server_proxies.items()
         ]
 
@@ -352,15 +363,15 @@ class ProxyManager:
         return tuple(self._configs[name].to_record() for name in sorted(self._configs))
 
     async def shutdown_warnings(self, recently_used: Collection[str]) -> list[str]:
-        """Return a warning for each proxy that has open connections or is among the `recently_used`."""
+        """Return a warning for each proxy that has open connections or is named in `recently_used`."""
         warnings = []
         for proxy in await self.records():
-            count = proxy.stats.active if proxy.stats else 0
-            if count or proxy.name in recently_used:
-                noun = "connections" if count > 1 else "connection"
-                connections = f", closing {count} {noun}" if count else ""
+            open_connections = proxy.stats.active if proxy.stats else 0
+            if open_connections or proxy.name in recently_used:
+                noun = "connections" if open_connections > 1 else "connection"
+                closing_clause = f", closing {open_connections} {noun}" if open_connections else ""
                 warnings.append(
-                    f"the proxy {proxy.name} at {proxy.listen} stops when this peer exits{connections}: "
+                    f"the proxy {proxy.name} at {proxy.listen} stops when this peer exits{closing_clause}: "
                     f"point your service at {proxy.upstream} again"
                 )
         return warnings
@@ -379,7 +390,7 @@ class ProxyManager:
             **{name: (address, address) for name, address in config.server_proxies.items()},
         }
         sockets: dict[str, HasFileno] = {}
-        # Open all ports or none, so that no client is sent to another program.
+        # Open all of a cluster's ports or none, so that no client is directed to a port that another program owns.
         with contextlib.ExitStack() as stack:
             for name, (listen, requested_listen) in addresses.items():
                 sockets[name] = await call_resolving(
@@ -389,22 +400,22 @@ class ProxyManager:
             stack.pop_all()
         self._sockets |= sockets
         config = replace(config, listen=bound_address(sockets[config.name]))
-        files = config.tls_files
+        tls_files = config.tls_files
         if config.certificate == AUTO_CERTIFICATE:
             pem_file, own_certificate = await asyncio.to_thread(
                 ensure_host_certificates, self._certificates, parse_service(config.upstream)[0]
             )
             config = replace(config, own_certificate=own_certificate)
-            files = files._replace(certificate=str(pem_file), key=str(pem_file))
+            tls_files = tls_files._replace(certificate=str(pem_file), key=str(pem_file))
         self._configs[config.name] = config
         servers_file = str(self._servers_file(config.name).absolute())
-        cluster = (
+        cluster_spec = (
             ClusterSpec(config.name, config.listen, config.cluster, servers_file, self._forbidden_ports)
             if config.cluster
             else None
         )
         for number, (name, listen) in enumerate({config.name: config.listen, **config.server_proxies}.items()):
-            spec = ProxySpec(name, listen, config.upstream, *files, cluster=cluster, server_number=number)
+            spec = ProxySpec(name, listen, config.upstream, *tls_files, cluster=cluster_spec, server_number=number)
             await self._control.add_proxy(spec, sockets[name])
 
     async def _stop(self, config: ProxyConfig) -> None:
@@ -414,8 +425,8 @@ class ProxyManager:
     async def _stop_or_restore(self, config: ProxyConfig) -> None:
         """Stop a proxy.
 
-        If the proxy process does not answer, add the proxy again and re-raise the error. The proxy process then serves
-        the proxy again after its restart.
+        If the proxy process does not answer, undo the stop by adding the proxy again, and re-raise the error. Once the
+        proxy process has been restarted, it serves the proxy as before.
         """
         try:
             await self._stop(config)
@@ -425,6 +436,7 @@ class ProxyManager:
             raise
 
     def _drop(self, name: str) -> None:
+        """Remove a proxy's configuration from memory, and close this process's copies of its sockets."""
         config = self._configs.pop(name, None)
         for proxy_name in (name, *(config.server_proxies if config else ())):
             if (sock := self._sockets.pop(proxy_name, None)) is not None:
@@ -449,9 +461,10 @@ class ProxyManager:
 
 
 def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFileno | None) -> HasFileno:
-    """Return a socket that listens on a proxy's previous address, reusing the inherited socket if it matches.
+    """Return a listening socket for `listen`, the proxy's previous address. Reuse the inherited socket if it matches.
 
-    If the address is unavailable, fall back to the requested one, which may let the kernel choose another port.
+    If that address is unavailable, fall back to `requested_listen`. If the port of `requested_listen` is 0, the kernel
+    chooses a free port.
     """
     if inherited_socket is not None:
         if bound_address(inherited_socket) == listen or bound_address(inherited_socket) == format_socket_address(
@@ -470,7 +483,8 @@ def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFi
 class ProxyUsageTracker:
     """Tracks which proxies have had traffic recently.
 
-    A proxy is added at once, but removed only after one to two idle minutes, so that the registry rarely changes.
+    A proxy enters `names` as soon as it has traffic, but leaves only after one to two idle minutes. The delay keeps
+    updates of the node registry rare.
     """
 
     def __init__(self, on_change: Callable[[], None]) -> None:
@@ -486,7 +500,7 @@ class ProxyUsageTracker:
         return sorted(self._names_in_current_window | self._names_in_previous_window)
 
     def on_bucket(self, bucket: bytes) -> None:
-        """Record one second of proxy traffic."""
+        """Record one second of proxy traffic, given as an encoded `TrafficBucket`."""
         previous_names = self.names
         traffic = BucketArrivals.decode(bucket)
         if traffic.at // _USAGE_WINDOW_SECONDS != self._window:

@@ -1,16 +1,19 @@
 """Decides what this node must do, by comparing the desired runs in the replicated state with its local runs.
 
-A *run* is one step of a task on one node. A planned run names a node or is *offered* to any node. A node requests the
-run, the cluster *grants* it, and the node then injects its faults. A run is *live* from its grant until its end. Its
-*effects* are counters of what its faults affected.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A planned run is either assigned to a
+specific node or *offered* to any node. A node requests the run, the cluster *grants* it, and the node then injects the
+run's faults. A run is *live* from its grant until its end. Its *effects* are counters of what its faults affected, such
+as requests.
 
 Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
-identifies one uninterrupted lease. A grant is valid only during the epoch in which the node first saw it. A *halt* is
-an emergency stop, an *incarnation* is one start of the peer, and the *undo journal* is the file that records how to
-revert each fault.
+identifies one uninterrupted lease. A grant is valid only during the epoch in which the node first saw it.
 
-`reconcile` is a pure function from a `View` to a `Decision`. The agent carries out the actions of the decision. The
-rules for runs are model-checked, and each is implemented exactly once in this module.
+A *peer* is the running instance of raftchaos on a node. An *incarnation* is the period from one start of the peer to
+its exit. A *halt* is an emergency stop. The *undo journal* is the file that records how to revert each fault.
+
+`reconcile` is a pure function from a `View` to a `Decision`. Its caller, the agent, carries out the actions of the
+decision. The rules for runs have been verified with a model checker, and each rule is implemented exactly once in this
+module.
 """
 
 from __future__ import annotations
@@ -88,7 +91,7 @@ class View:
     node: str
     incarnation: int
     registry_entry: Node | None
-    """This node's registry entry, or None if the entry does not belong to this incarnation."""
+    """This node's entry in the cluster's registry of nodes, or None if this incarnation is not registered."""
     state: ClusterState
     now: float
     """The current time in seconds since boot."""
@@ -100,20 +103,20 @@ class View:
     earlier_faults_reverted: bool
     """Whether all faults of earlier incarnations have been reverted."""
     executor_ready: bool
-    """Whether the executor can inject faults."""
+    """Whether the executor, the component that injects and reverts faults, is ready."""
     halted: bool = False
-    """Whether a local halt is in force."""
+    """Whether this node has received a halt directly. `state.halted` covers the halts in the replicated log."""
     stopping: bool = False
     """Whether the peer is shutting down."""
     local_runs: Mapping[RunId, LocalRun] = field(default_factory=dict)
     reverted_runs: Mapping[str, Effects] = field(default_factory=dict)
     """The runs that the undo journal marks as reverted, with their effects."""
     one_shot_injected: Mapping[str, bool] = field(default_factory=dict)
-    """The runs whose faults act only once, and whether each was certainly (True) or possibly (False) injected."""
+    """The runs whose faults act only once. The value is True if they were injected, and False if that is unknown."""
     early_end_reasons: Mapping[str, str] = field(default_factory=dict)
     """The runs whose faults ended prematurely, with the reason, which is usually a failure."""
     unfinished_runs: frozenset[str] = frozenset()
-    """The runs that have an open record in the undo journal."""
+    """The runs that the undo journal lists but has not marked as reverted."""
     grant_epochs: Mapping[RunId, int] = field(default_factory=dict)
     """The lease epoch in which each grant was first seen, or `EXPIRED_EPOCH` if that lease has ended."""
     offered_at: Mapping[RunId, float] = field(default_factory=dict)
@@ -161,7 +164,8 @@ def reconcile(view: View) -> Decision:
 def offer_delay(node: str, run: RunId) -> float:
     """Return the seconds that a node waits before it requests an offered run.
 
-    This jitter is a hash of the node and the run, so that nodes do not all ask at once and the first one varies.
+    The delay is derived from a hash of the node and the run. Nodes therefore do not all ask at once, and the node that
+    asks first varies from run to run.
     """
     digest = hashlib.sha256(f"{node}|{run}".encode()).digest()
     return int.from_bytes(digest[:4], "big") / 2**32 * limits.MAX_OFFER_JITTER
@@ -184,6 +188,7 @@ def _reconcile_local(view: View, local: LocalRun) -> Iterator[Action]:
         and desired is not None
         and desired.live
     ):
+        # Reverting has kept failing (`stuck`), and `problem` is the latest error.
         yield ReportFinished(local.id, RunStatus.REVERT_FAILED, local.problem, local.effects)
     elif local.phase is LocalRunPhase.REVERTED and view.log_replayed:
         yield from _reconcile_reverted(view, local, desired)
@@ -193,8 +198,7 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
     if view.is_halting:
         yield Revert(local.id, RunStatus.INTERRUPTED, view.halt_reason)
     elif str(local.id) in view.reverted_runs or not view.has_lease or local.lease_epoch != view.lease_epoch:
-        # If the undo journal marks the run as reverted, the reaper (the watchdog process) has reverted the run because
-        # the lease expired.
+        # An active run appears in `reverted_runs` only if the lease expired and the watchdog process reverted it.
         yield Revert(local.id, RunStatus.INTERRUPTED, str(InterruptReason.LEASE))
     elif not view.log_replayed:
         return
@@ -217,9 +221,9 @@ def _reconcile_active(view: View, local: LocalRun, desired: Run | None) -> Itera
 def _reconcile_irreversible(view: View, local: LocalRun, desired: Run | None) -> Iterator[Action]:
     """Yield the actions for an active run whose faults cannot be reverted.
 
-    Such a run only watches its targets until they recover, and `Revert` merely ends it. It must never be repeated, so
-    it counts as done even if it ends early. Only a shutdown interrupts it, because the peer can then no longer watch
-    the targets.
+    After injecting its faults, such a run only watches its targets until they recover, so `Revert` merely ends the run.
+    The run must never be repeated, so it gets the status `DONE` even if it ends early. It gets `INTERRUPTED` only at a
+    shutdown, because the peer can then no longer watch the targets.
     """
     is_desired = (
         desired is not None and desired.status in (RunStatus.GRANTED, RunStatus.ACTIVE) and _is_own_run(view, desired)
@@ -251,7 +255,8 @@ def _reconcile_reverted(view: View, local: LocalRun, desired: Run | None) -> Ite
         and local.effects
         and not local.end_reported
     ):
-        yield report  # The cluster ended the run by itself, and still lacks its effects.
+        # The cluster ended the run without a report from this node, so it lacks the run's effects.
+        yield report
     else:
         yield Forget(local.id)
 
@@ -330,11 +335,11 @@ def _are_targets_free(view: View, run: Run) -> bool:
 
     Two faults conflict if they have the same type and select the same traffic.
     """
-    fault_types = fault_keys(view.state, run)
+    conflict_keys = fault_keys(view.state, run)
     busy_targets = {
         target
         for local in view.local_runs.values()
-        if local.may_be_active and not fault_types.isdisjoint(local.fault_types)
+        if local.may_be_active and not conflict_keys.isdisjoint(local.fault_types)
         for target in local.targets
     }
     return busy_targets.isdisjoint(run.targets)
@@ -348,7 +353,11 @@ def _is_own_run(view: View, run: Run | None) -> bool:
 
 
 def _grant_epochs(view: View) -> dict[RunId, int]:
-    """Return the lease epoch of each grant. A grant expires for good with the lease under which it was first seen."""
+    """Return the lease epoch of each grant.
+
+    Once the lease under which a grant was first seen has ended, the grant stays expired even if the node gets a new
+    lease.
+    """
     if not view.log_replayed:
         return dict(view.grant_epochs)
     epoch = view.lease_epoch if view.has_lease and not view.is_halting else EXPIRED_EPOCH

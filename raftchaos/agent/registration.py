@@ -1,4 +1,7 @@
-"""Registers this peer in the cluster's registry of nodes, and keeps its list of proxies there up to date."""
+"""Registers this peer in the cluster's registry of nodes, and keeps the registry's list of its proxies up to date.
+
+A *peer* is a running instance of raftchaos. Its entry in the registry is called a *node*.
+"""
 
 from __future__ import annotations
 
@@ -22,18 +25,18 @@ LOGGER = logging.getLogger(__name__)
 
 
 class Registration:
-    """The registration of one incarnation, that is, one start of the peer."""
+    """Registers the peer. The peer registers anew each time it starts; each start is called an *incarnation*."""
 
     def __init__(self, peer: PeerContext, *, describe: Callable[[], RegisterNode], clean: Callable[[], bool]) -> None:
         """Prepare the registration.
 
         Args:
             peer: The context of this peer.
-            describe: Returns the current description of the node.
-            clean: Returns whether the previous start has been cleaned up: its reaper (the watchdog process that reverts
-                faults) has exited, all its faults are reverted, and the cluster knows how they ended. The registration
-                waits for this, because the cluster takes a registration as proof that the node's earlier faults are
-                reverted.
+            describe: Returns a `RegisterNode` command with the node's current properties.
+            clean: Returns whether the previous incarnation has been cleaned up. This means that its reaper (the
+                watchdog process that reverts faults) has exited, all its faults are reverted, and the cluster knows how
+                those faults ended. Registering waits for the cleanup, because the cluster takes a registration as proof
+                that the node's earlier faults are reverted.
         """
         self._peer = peer
         self._describe = describe

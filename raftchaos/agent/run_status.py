@@ -1,9 +1,10 @@
-"""The status of the runs on this node, and its reporting to the cluster.
+"""Tracks the status of the runs on this node, and reports that status to the cluster.
 
-A *run* is one step of a task on one node. A `LocalRun` is the actual state of a run, as opposed to the desired state in
-the replicated log. Only the agent, the node's reconciliation loop, modifies a `LocalRun`.
+A *run* is one step of an experiment on one node. A `LocalRun` is the actual state of a run, as opposed to the desired
+state in the replicated log. Only the node's reconciliation loop, the *agent*, modifies a `LocalRun`.
 
-`RunReporter` limits the rate of proposals about runs, and makes their retries idempotent.
+A node reports on a run by *proposing* a command to the replicated log. `RunReporter` limits the rate of these
+proposals, and makes their retries idempotent.
 
 Faults may be active only while the node holds a *lease*, a time-limited permission from the leader. An *epoch*
 identifies one uninterrupted lease.
@@ -25,7 +26,7 @@ from raftchaos.model.state.runs import Effect, RunId, RunStatus
 log = logging.getLogger(__name__)
 
 EXPIRED_EPOCH = -1
-"""A placeholder for the epoch of a lease that has ended. A run that was permitted under it may no longer start."""
+"""A placeholder for the epoch of a lease that has ended. A run that was granted under such a lease must not start."""
 
 
 class LocalRunPhase(StrEnum):
@@ -36,7 +37,7 @@ class LocalRunPhase(StrEnum):
     ACTIVE = "on"
     REVERTING = "reverting"
     REVERTED = "off"
-    """No fault of the run is active, and only its end remains to be reported."""
+    """No fault of the run is active. The only remaining work is to report that the run has ended."""
 
 
 @dataclass(slots=True)
@@ -46,18 +47,20 @@ class LocalRun:
     id: RunId
     targets: tuple[str, ...]
     fault_types: frozenset[str]
+    """A key for each fault: its type and, for a proxy fault, the traffic that it selects."""
     duration_seconds: float
     """The time for which the faults should stay active."""
     lease_epoch: int
     """The epoch of the lease under which the run started. The run must not outlive that lease."""
     phase: LocalRunPhase = LocalRunPhase.STARTING
     started_at: float = 0.0
-    """The time, in seconds since boot, at which all faults had been injected."""
+    """The time, in seconds since boot, at which the injection of the last fault completed."""
     status: RunStatus | None = None
     """The final status, which is set when reverting begins."""
     reason: str = ""
+    """The reason for the final status, if any."""
     effects: tuple[Effect, ...] = field(default_factory=tuple)
-    """Counters of what each fault has affected, such as requests."""
+    """Counters of what each fault has affected, such as the number of affected requests."""
     stuck: bool = False
     """Whether reverting has kept failing for `limits.REVERT_FAILURE_TIMEOUT` seconds. It is still being retried."""
     problem: str = ""
@@ -84,13 +87,20 @@ class _ProposalState:
     """The state of one kind of proposal about one run."""
 
     due_at: float = 0.0
+    """The earliest time for the next proposal, in seconds since boot."""
     in_flight: bool = False
     unanswered_request_ids: dict[bytes, str] = field(default_factory=dict)
-    """The request IDs of proposals with an unknown outcome. A retry reuses its ID, so it is applied only once."""
+    """The request IDs of proposals with an unknown outcome, by encoded command.
+
+    A retry reuses the request ID, so that the cluster applies the command only once.
+    """
 
 
 class RunReporter:
-    """Proposes commands about runs: one of each kind per run at a time, with a minimum interval between them."""
+    """Proposes commands about runs.
+
+    For each run and kind of command, at most one proposal is in flight, and a minimum interval separates the proposals.
+    """
 
     def __init__(self, peer: PeerContext) -> None:
         self._peer = peer
@@ -106,7 +116,7 @@ class RunReporter:
         )
 
     def begin(self, run: RunId, kind: type[Command]) -> None:
-        """Mark a proposal as in flight, which blocks others of its kind until `end` is called."""
+        """Mark a proposal as in flight. This blocks other proposals of its kind for the run until `end` is called."""
         self._proposals.setdefault((run, kind.kind), _ProposalState()).in_flight = True
         self._in_flight_count += 1
 
@@ -118,7 +128,9 @@ class RunReporter:
         self._in_flight_count -= 1
 
     async def propose(self, run: RunId, command: Command, interval: float) -> dict[str, Any] | None:
-        """Propose a command once, after `begin`, and allow the next attempt after `interval` seconds.
+        """Propose a command without retrying, and allow the next attempt after `interval` seconds.
+
+        The caller must call `begin` first. This method calls `end`.
 
         Returns:
             The cluster's result, or None if there was no answer.

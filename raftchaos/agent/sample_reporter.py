@@ -1,16 +1,17 @@
 """Collects samples on this node while tasks run, and delivers them reliably to the leader.
 
 A *task* is an accepted experiment. A *probe* is a repeated check of a service, and a *sample* holds the results of one
-short interval. A *load* is a stream of requests that raftchaos sends at a constant rate, and a *write audit* checks
-that the load's confirmed writes can still be read after the faults. An *assertion* is a further condition that a task
-must meet.
+short interval. A *load* is a stream of requests that raftchaos sends at a constant rate. A *write audit* checks that
+the writes that the service confirmed to a load can still be read after the faults. An *assertion* is a condition that a
+task must meet in addition to its probes.
 
-`SampleReporter` starts the probes and loads that are assigned to this node, and samples the traffic of the node's
-proxies, which arrives in *traffic buckets* of one second. `AssertionSampler` adds the samples that assertions need: the
-requests that arrive at proxies, and the anomalies that the *analyst*, a child process, detects. The leader evaluates
-all samples.
+`SampleReporter` starts the probes and loads that are assigned to this node. It also samples the traffic of the node's
+proxies, which report their statistics in one-second *traffic buckets*. `AssertionSampler` adds the samples that
+assertions need. These count the requests that arrive at proxies, and the anomalies that a child process, the *analyst*,
+detects. The leader evaluates all samples.
 
-Samples are numbered, kept until no task is left, and resent until acknowledged; a new leader gets them all.
+Samples are numbered, and are resent until the leader acknowledges them. They stay buffered until all tasks have ended,
+so that they can all be sent again to a new leader.
 """
 
 from __future__ import annotations
@@ -55,10 +56,10 @@ from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
 
-_MAX_BUFFERED_SAMPLES: Final = 20_000  # The oldest are dropped, so a new leader evaluates only the last hours.
+_MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and never reach a new leader.
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
-_BASELINE_BUCKETS: Final = 60  # Traffic buckets that are kept between tasks, as the baseline of the next one.
+_BASELINE_BUCKETS: Final = 60  # The number of buckets kept while no task runs, as the next task's baseline.
 
 _DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
 _ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
@@ -73,8 +74,10 @@ class AssertionSampler:
         """Create the sampler. `report` returns the analyst's latest periodic report."""
         self._latest_report = report
         self._bucket_times = BucketClock(PROXY_BUCKET_LAG_MS)
+        # Both dictionaries are keyed by (task ID, assertion index).
         self._proxy_by_assertion: dict[tuple[str, int], str] = {}
         self._task_by_assertion: dict[tuple[str, int], Task] = {}  # Only assertions about anomalies.
+        # The end of the analyzed period in the last analyst report that was used.
         self._last_analyzed_until = 0.0
 
     def update_tasks(self, tasks: Iterable[Task], recent_buckets: Iterable[tuple[int, bytes]]) -> Iterator[TaskSample]:
@@ -82,7 +85,7 @@ class AssertionSampler:
 
         Args:
             tasks: All unfinished tasks.
-            recent: The traffic buckets of the last minute, each with its time in milliseconds.
+            recent_buckets: The traffic buckets of the last minute, each with its arrival time in milliseconds.
         """
         previous_assertions = self._proxy_by_assertion
         self._proxy_by_assertion = {}
@@ -103,7 +106,7 @@ class AssertionSampler:
         )
 
     def on_bucket(self, now_ms: int, bucket: bytes) -> Iterator[TaskSample]:
-        """Yield the samples for a traffic bucket and any new analyst report. Raises `UsageError` for a bad bucket."""
+        """Yield the samples for a traffic bucket and any new analyst report. Raises `UsageError` if decoding fails."""
         if self._proxy_by_assertion or self._task_by_assertion:
             yield from self._arrival_samples(now_ms, bucket, self._proxy_by_assertion)
         if self._task_by_assertion:
@@ -112,14 +115,16 @@ class AssertionSampler:
     def _arrival_samples(
         self, now_ms: int, bucket: bytes, proxy_by_assertion: Mapping[tuple[str, int], str]
     ) -> Iterator[TaskSample]:
-        traffic = BucketArrivals.decode(bucket)
-        started_ms = self._bucket_times.start_ms(now_ms, traffic.at)
+        decoded_bucket = BucketArrivals.decode(bucket)
+        started_ms = self._bucket_times.start_ms(now_ms, decoded_bucket.at)
         for (task_id, index), proxy in proxy_by_assertion.items():
-            if proxy in traffic.arrivals:
-                yield TaskSample(task_id, AssertionSource(index), ProbeSample(started_ms, (traffic.arrivals[proxy],)))
+            if proxy in decoded_bucket.arrivals:
+                yield TaskSample(
+                    task_id, AssertionSource(index), ProbeSample(started_ms, (decoded_bucket.arrivals[proxy],))
+                )
 
     def _anomaly_samples(self) -> Iterator[TaskSample]:
-        """Yield a sample per anomaly assertion, once for each minute that the analyst has examined."""
+        """Yield one sample per anomaly assertion, if the analyst has examined another minute since the last call."""
         report = self._latest_report()
         if report.analyzed_until == self._last_analyzed_until:
             return
@@ -156,10 +161,10 @@ class SampleReporter:
             peer: The context of this peer.
             set_probes: Replaces the set of running probes. Their results must be passed to `on_probe_result`.
             set_loads: Replaces the set of running loads. Their traffic must be passed to `on_load_bucket`.
-            latest_health: Returns the latest sample of the node's health.
+            latest_health: Returns the latest reading of the node's health score.
             latest_analysis: Returns the analyst's latest report.
-            set_write_audits: Replaces the set of write audits, before `set_loads` is called. Their results must be
-                passed to `on_write_audit`.
+            set_write_audits: Replaces the set of write audits. Their results must be passed to `on_write_audit`. This
+                function is always called before `set_loads`.
         """
         self._peer = peer
         self._set_write_audits = set_write_audits
@@ -168,8 +173,9 @@ class SampleReporter:
         self._latest_health = latest_health
         self._samples: deque[TaskSample] = deque(maxlen=_MAX_BUFFERED_SAMPLES)
         self._cached_samples: tuple[TaskSample, ...] = ()
-        self._last_number = 0  # Samples are numbered from 1.
-        self._leader: tuple[str | None, int] = None, 0  # The recipient of the samples, and its term.
+        self._last_number = 0  # The sequence number of the newest sample. Samples are numbered from 1.
+        # The name and Raft term of the leader that gets the samples.
+        self._leader: tuple[str | None, int] = None, 0
         self._acked_number = 0
         self._sent_number = 0
         self._sent_at = float("-inf")
@@ -190,26 +196,28 @@ class SampleReporter:
     # ---- Collecting samples
 
     def on_bucket(self, bucket: bytes) -> None:
-        """Sample one second of proxy traffic, and the node's health if it has been updated."""
+        """Sample one second of proxy traffic. Also sample the node's health if there is a new reading."""
         now_ms = self._now_ms()
         if not self._tasks:
             self._baseline_buckets.append((now_ms, bucket))
             return
-        self._baseline_buckets.clear()  # Traffic under faults is no baseline for the next task.
+        # Traffic recorded before this task is not a valid baseline for the next.
+        self._baseline_buckets.clear()
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
-        # Counts are (total, bad) pairs. An extra pair carries the number of open connections.
+        # Each count is a pair (total requests, failed requests). The appended pair is (open connections, 0).
         counts = (*client_sample.counts, (BucketArrivals.decode(bucket).open_connections, 0))
-        self._add("", ClientTrafficSource(), replace(client_sample, counts=counts))  # "" means no particular task.
+        # The task ID is empty because proxy traffic belongs to no particular task.
+        self._add("", ClientTrafficSource(), replace(client_sample, counts=counts))
         for (task_id, index), probe in self._traffic_probes.items():
             if probe.parameters.load is None:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
         for sample in self._assertion_sampler.on_bucket(now_ms, bucket):
             self._append(sample)
-        health_sample = self._latest_health()
-        if health_sample.number != self._last_health_reading_number:
-            self._last_health_reading_number = health_sample.number
+        health_reading = self._latest_health()
+        if health_reading.number != self._last_health_reading_number:
+            self._last_health_reading_number = health_reading.number
             for (task_id, index), threshold in self._health_thresholds.items():
-                self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_sample, threshold))
+                self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_reading, threshold))
 
     def on_load_bucket(self, key: str, bucket: bytes) -> None:
         """Sample one second of a load's traffic. `key` has the form `TASK/INDEX`."""
@@ -218,11 +226,11 @@ class SampleReporter:
         if owner is None:
             return  # These are the last requests of a task that has ended.
         now_ms = self._now_ms()
-        name = owner.orchestration.load[int(load_index)].name
-        whole_load = TrafficProbe(traffic.TrafficParameters(load=name), _DEFAULT_EXPECTATION)
-        self._add(owner_id, ClientTrafficSource(), sample_from_bucket(now_ms, bucket, whole_load))
+        load_name = owner.orchestration.load[int(load_index)].name
+        whole_load_probe = TrafficProbe(traffic.TrafficParameters(load=load_name), _DEFAULT_EXPECTATION)
+        self._add(owner_id, ClientTrafficSource(), sample_from_bucket(now_ms, bucket, whole_load_probe))
         for (task_id, index), probe in self._traffic_probes.items():
-            if task_id == owner_id and probe.parameters.load == name:
+            if task_id == owner_id and probe.parameters.load == load_name:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
 
     def on_write_audit(self, key: str, audit_status: WriteAuditStatus) -> None:
@@ -243,7 +251,7 @@ class SampleReporter:
     def on_probe_result(
         self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None
     ) -> None:
-        """Record the result of a probe. `value` is the number that it read, if its type reads one."""
+        """Record the result of a probe. `value` is the number that the probe measured, if it measures one."""
         if key in self._probe_sources:
             started_ms = self._now_ms() - int(took_ms)
             self._add(
@@ -301,6 +309,7 @@ class SampleReporter:
                     self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
             for index, load in enumerate(task.orchestration.load):
                 senders = assigned_nodes(load.source_nodes, task, state.nodes)
+                # `ledger` is the name of a write audit in experiment documents.
                 if self._peer.name in senders and load.parameters.ledger is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
                     write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
@@ -364,7 +373,10 @@ class SampleReporter:
 
 
 def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:
-    """Return the (total, bad) counts of a single probe result. A failure to measure is not counted."""
+    """Return the counts (total, failed) for a single probe result.
+
+    A `MeasurementFailure` means that the probe could not measure anything, so it adds to neither count.
+    """
     if failure is None:
         return ((1, 0),)
     if isinstance(failure, MeasurementFailure):

@@ -1,6 +1,7 @@
 """The cron scheduler, which starts the tasks of schedules when they are due.
 
-A *schedule* starts a *task*, one execution of its experiment, at recurring times. Each such time is a *firing*.
+A *schedule* runs an experiment at recurring times. Each such time is a *firing*, and each execution of the experiment
+is a *task*. A *peer* is a running instance of raftchaos, and one peer is the Raft leader.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.model.state.schedules import Schedule, ScheduleTiming
 
 _MIN_SLEEP_SECONDS: Final = 1.0
-_MAX_SLEEP_SECONDS: Final = 60.0  # Bounded because the wall clock may be changed.
+_MAX_SLEEP_SECONDS: Final = 60.0  # Sleeps are limited because the wall clock may be set during one.
 
 LOGGER = logging.getLogger(__name__)
 
@@ -41,8 +42,9 @@ class Scheduler:
         self._peer = peer
         self._acting = acting
         self._resolve_pods = resolve_pods
-        self._logged_invalid_timings: dict[str, ScheduleTiming] = {}  # By schedule name, to log each problem only once.
-        self._logged_pod_failures: dict[str, int] = {}  # The due time, by schedule name, for the same purpose.
+        # These hold the last problem logged for each schedule name, so that each problem is logged only once.
+        self._logged_invalid_timings: dict[str, ScheduleTiming] = {}
+        self._logged_pod_failures: dict[str, int] = {}
         self._wake = watch_state(peer, lambda state: state.schedules)
 
     async def run(self) -> None:
@@ -74,6 +76,7 @@ class Scheduler:
         try:
             next_ms = _next_firing_ms(schedule, now_ms)
             if _was_planned_in_future(schedule, now_ms):
+                # Without an experiment or a reason, this command only corrects the due time and starts no task.
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.timing, schedule.next_due_ms, now_ms)
@@ -97,7 +100,8 @@ class Scheduler:
         try:
             if not skip_reason:
                 orchestration = await self._resolve_pods(schedule.orchestration)
-        except ApiServerFailed as error:  # The API server may be restarting, so retry until the deadline.
+        # The Kubernetes API server may be restarting, so retry until the deadline.
+        except ApiServerFailed as error:
             if self._logged_pod_failures.get(name) != schedule.next_due_ms:
                 LOGGER.warning("the schedule %s is due, but its pods cannot be listed yet: %s", name, error.message)
             self._logged_pod_failures[name] = schedule.next_due_ms
@@ -116,7 +120,10 @@ class Scheduler:
 
 
 def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:
-    """Return whether the next firing was computed while the clock was ahead, so that it may skip earlier firings."""
+    """Return whether the schedule's due time was computed at a time (`planned_ms`) that now lies in the future.
+
+    The clock was then running ahead, so the due time may be too late and must be computed again.
+    """
     return schedule.planned_ms > now_ms + MAX_DRIFT_SECONDS * 1000
 
 

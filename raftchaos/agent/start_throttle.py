@@ -1,7 +1,7 @@
-"""Suppresses repeated requests for runs that must wait because of the blast radius of other runs.
+"""Suppresses repeated requests to start runs that have to wait for other runs to end.
 
-A *run* is one step of a task on one node. A node asks the cluster before it starts a run. The cluster refuses while the
-run would exceed the *blast radius*, the limit on the targets that may be affected at the same time.
+A *run* is one step of an experiment on one node. A node asks the cluster before it starts a run. The cluster refuses if
+starting the run would exceed the *blast radius*, the limit on the targets that faults may affect at the same time.
 """
 
 from __future__ import annotations
@@ -23,17 +23,18 @@ class _LastRequest:
 
     targets: Sequence[str]
     refused_ms: int = 0
-    """The time at which a request from any node was last refused, according to the replicated state."""
+    """The last time at which the cluster refused any node's request for the run. This is a copy of `Run.deferred_ms`.
+    """
     noticed_at: float = -math.inf
     """The time, in seconds since boot, at which this node first saw that value of `refused_ms`."""
 
 
 class StartThrottle:
-    """Decides which requests for runs can be skipped.
+    """Decides which requests for runs need not be sent.
 
-    Every request becomes a log entry on every peer. A refused request has only one use: it shows that some node still
-    wants the run, which keeps the cluster from skipping the run. One recent request from any node is enough for this
-    purpose.
+    Every request becomes a log entry on every node. A refused request has only one use: it shows that some node still
+    wants the run, which keeps the cluster from giving up on the run. One recent request from any node is enough for
+    this purpose.
     """
 
     def __init__(self, clock: Clock) -> None:
@@ -46,7 +47,11 @@ class StartThrottle:
         self._requests.setdefault(run, _LastRequest(targets)).targets = targets
 
     def should_skip(self, state: ClusterState, run: RunId, node: str) -> bool:
-        """Return whether the cluster would refuse a request for the run now, and has recently refused another one."""
+        """Return whether a request for the run is unnecessary.
+
+        That is the case if the cluster would refuse the request now, and has recently refused a request for the same
+        run.
+        """
         request = self._requests.get(run)
         desired_run = state.runs.get(run)
         task = state.tasks.get(run.task)

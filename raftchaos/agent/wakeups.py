@@ -10,10 +10,10 @@ from raftchaos.core.fsm.state import ClusterState
 
 
 def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> asyncio.Event:
-    """Return an event that is set when the selected part of the state, the Raft term, or the Raft status changes.
+    """Return an event that is set when the Raft status, the Raft term, or a part of the replicated state changes.
 
-    The term is read from the replicated state. It is watched because a new leader may act only once that state shows
-    the leader's own term.
+    `select` returns the part to watch, which is compared by identity. The term is also read from the replicated state.
+    It is watched because a new leader may act only once that state shows the leader's own term.
     """
     wake = asyncio.Event()
     last_term = 0
@@ -36,8 +36,8 @@ def watch_state(peer: PeerContext, select: Callable[[ClusterState], object]) -> 
 async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
     """Wait until the event is set. If `seconds` pass first, set the event.
 
-    A peer calls this many times per second, so it uses a plain timer. `asyncio.timeout` costs much more, because it
-    cancels the waiting task.
+    This function is called many times per second, so it uses a plain timer. `asyncio.timeout` costs much more, because
+    it cancels the waiting task.
     """
     timer = None if seconds is None else asyncio.get_running_loop().call_later(seconds, event.set)
     try:

@@ -1,8 +1,8 @@
 """The entry point of the analyst process, `python -m raftchaos.analytics.analyst`.
 
-The *analyst* is the child process that records and analyzes metrics. Only the main process of a *peer* (a running
-`raftchaos peer`) starts it. When the main process closes the socket or dies, the analyst saves its recorded metrics and
-exits.
+A *peer* is a running instance of raftchaos. The *analyst* is a child process of the peer that records and analyzes
+metrics. Only the peer's main process starts the analyst, and the two communicate over a socket. When the main process
+closes the socket or dies, the analyst saves its recorded metrics and exits.
 """
 
 from __future__ import annotations
@@ -34,6 +34,7 @@ def main() -> int:
 
 def prepare() -> None:
     """Lower this process's priority, and ignore termination signals so that only the main process stops it."""
+    # The main process may have a real-time priority.
     if os.sched_getscheduler(0) != os.SCHED_OTHER:
         with contextlib.suppress(PermissionError):
             os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
@@ -43,8 +44,8 @@ def prepare() -> None:
 
 
 if __name__ == "__main__":
-    # Skip Python's cleanup. When a peer dies, that cleanup would take tens of milliseconds of CPU time from other peers
-    # on the same host while they elect a leader.
+    # Exit without the interpreter's cleanup, which takes tens of milliseconds of CPU time. If this peer has died, other
+    # peers on the same host need that time to elect a leader.
     code = main()
     logging.shutdown()
     os._exit(code)

@@ -1,6 +1,7 @@
 """The main loop of the *analyst*, the child process that records and analyzes metrics.
 
-The loop handles messages from the main process, samples the host's resource usage and sends a report every second.
+The loop handles messages from its parent, the main process of raftchaos. It also samples the host's resource usage
+every ten seconds, and sends a report to the main process every second.
 """
 
 from __future__ import annotations
@@ -58,7 +59,7 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
 
     on_data = frame_receiver(FROM_MAIN, on_message, limits.MAX_ANALYST_MESSAGE_BYTES)
     last_tick = last_sample = clock.boot()
-    with contextlib.suppress(OSError):  # The main process has exited. The caller saves the recording.
+    with contextlib.suppress(OSError):  # A socket error means that the main process has exited.
         while True:
             seconds_until_tick = max(0.0, last_tick + TICK_INTERVAL_SECONDS - clock.boot())
             readable, _, _ = select.select([sock], [], [], seconds_until_tick)
@@ -76,7 +77,7 @@ def serve(service: AnalystService, sock: socket.socket, clock: Clock, sampler: H
 
 
 def encode_reply(reply: QueryResult | QueryFailure) -> bytes:
-    """Encode a reply, or a failure in its place if it exceeds the message size limit."""
+    """Encode a reply. If it exceeds the message size limit, encode a `QueryFailure` instead."""
     data = encode_frame(reply)
     if len(data) <= limits.MAX_ANALYST_MESSAGE_BYTES:
         return data

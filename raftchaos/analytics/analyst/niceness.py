@@ -1,12 +1,14 @@
 """Sets the CPU priority of the *analyst*, the child process that records and analyzes metrics.
 
-The priority is low for background work. It is normal while a query is pending, because queries matter most when the
-host is busy.
+The priority is low during background work. It is normal while a query is pending, because users need the answers most
+when the host is busy.
 
 The analyst runs in its own session, for which Linux creates a scheduling group called an *autogroup* (see sched(7)).
-The niceness of the autogroup decides the analyst's share of the CPU, so it is set in addition to the niceness of the
-process. Any process may restore the niceness of its autogroup, but only a privileged process may restore its own. An
-unprivileged analyst therefore applies `NICENESS` only to its autogroup.
+The niceness of the autogroup determines the analyst's share of the CPU, so this module sets it in addition to the
+niceness of the process.
+
+Any process can reset the niceness of its autogroup to normal, but only a privileged process can decrease its own
+niceness. An unprivileged analyst therefore applies `NICENESS` only to its autogroup.
 """
 
 from __future__ import annotations
@@ -23,7 +25,8 @@ _MAX_NICENESS: Final = 19  # The lowest priority on Linux.
 def lower_own_priority() -> None:
     """Lower the priority of the current process."""
     original_niceness = os.nice(0)
-    # Raise the niceness by 1 and try to undo that, to find out whether this process may restore its priority.
+    # Increase the niceness by 1 and try to undo that. If undoing fails, the process could not restore its priority
+    # later, so `NICENESS` is not added.
     os.nice(1)
     with contextlib.suppress(PermissionError):
         os.setpriority(os.PRIO_PROCESS, 0, original_niceness)
@@ -40,5 +43,6 @@ def set_priority(pid: int, *, low: bool) -> None:
 
 
 def _set_autogroup_niceness(pid: int, niceness: int) -> None:
+    """Set the niceness of a process's autogroup. A `pid` of 0 means the current process."""
     with contextlib.suppress(OSError):  # The kernel may not support autogroups.
         Path(f"/proc/{pid or 'self'}/autogroup").write_text(str(niceness))

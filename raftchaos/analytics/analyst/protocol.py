@@ -1,7 +1,7 @@
 """The messages between the main process and the analyst.
 
-The *analyst* is the child process that records and analyzes metrics. The main process sends it updates, which get no
-reply, and queries. The analyst sends back the replies and a periodic `AnalystReport`.
+The *analyst* is the child process that records and analyzes metrics. The main process sends it updates and queries. The
+analyst replies only to the queries, and also sends a periodic `AnalystReport`.
 """
 
 from __future__ import annotations
@@ -22,17 +22,18 @@ class TrafficUpdate(Record, frozen=True, tag=True):
 
 
 class ClusterEvent(Record, frozen=True, tag=True):
-    """An event of the cluster itself, such as the start of a task."""
+    """An event in the raftchaos cluster, such as the start of an experiment."""
 
     kind: str
     at: float
     """The time of the event, in seconds since the epoch."""
     node: str
     error: bool = False
+    """Whether the event counts as an error."""
 
 
 class FaultUpdate(Record, frozen=True, tag=True):
-    """Faults that are active or have ended."""
+    """An update that lists faults that are active or have ended."""
 
     faults: tuple[KnownFault, ...]
     complete: bool = False
@@ -40,7 +41,11 @@ class FaultUpdate(Record, frozen=True, tag=True):
 
 
 class Query(Record, frozen=True, tag=True):
-    """A request for an analysis. The reply is a `QueryResult` or a `QueryFailure`, unless the deadline has passed."""
+    """A request for an analysis.
+
+    The reply is a `QueryResult` or a `QueryFailure`. If the deadline passes before the analyst starts the query, there
+    is no reply.
+    """
 
     query_id: int
     """The ID by which the reply refers to this query."""

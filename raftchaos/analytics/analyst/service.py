@@ -1,8 +1,11 @@
 """The analyst's message handling: it records incoming data, analyzes completed minutes and answers queries.
 
-The *analyst* is the child process in which a raftchaos peer runs all of its statistics. This module has the analyst's
-logic, and the module `loop` connects it to the main process. The *recording* is the stored history of all metrics. An
-*insight* is a forecast for half an hour ahead. An *incident* is an anomaly from its start to its end.
+The *analyst* is the child process in which a *peer*, a running instance of raftchaos, computes all of its statistics.
+This module has the analyst's logic, and the module `loop` connects that logic to the peer's main process.
+
+The *recording* is the stored history of all metrics. An *insight* is a forecast for half an hour ahead. An *incident*
+is a period of anomalous values, and is represented by an `Anomaly`. An anomaly is *expected* if active faults explain
+it.
 """
 
 from __future__ import annotations
@@ -53,12 +56,15 @@ log = logging.getLogger("raftchaos.analytics")
 SAVE_INTERVAL_SECONDS: Final = 60.0
 FORECAST_INTERVAL_SECONDS: Final = 300.0
 CLOCK_JUMP_SECONDS: Final = 60.0
-"""The wall clock is read at least once per second, so a larger difference between two readings is a jump."""
+"""A difference of more than this between two consecutive readings of the wall clock counts as a clock jump.
+
+The clock is normally read at least once per second.
+"""
 _MAX_REPORTED_ANOMALIES: Final = 20
 _FORECAST_ERROR_WINDOW: Final = 20
 """The reported forecast error is the median over this many of the newest insights."""
 SEVERITY_LABELS: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
-"""The lowest severity of each label, in descending order."""
+"""Pairs of a minimum severity and its label, in descending order of severity."""
 
 
 class AnalystService:
@@ -68,26 +74,30 @@ class AnalystService:
         """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
         self._folder = folder
         self._clock = clock
+        # `_analytics` holds the recording.
         self._analytics = storage.load(folder, clock)
         self._engine = AdvancedAnalyticsEngine(self._analytics, node)
         self._node = node
         self._started_at = self._last_wall_time = clock.wall()
         self._saved_at = self._forecast_at = clock.boot()
         self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
+        # The number of incidents for each (type, severity label, whether the anomaly is expected).
         self._anomaly_counts: Counter[tuple[str, str, bool]] = Counter()
+        # The number of insights generated so far.
         self._predictions = 0
+        # The latest trend, seasonal part and remainder of each metric.
         self._components: dict[str, LatestComponents] = {}
         self._report = AnalystReport()
-        # Milliseconds from a fault's start to the anomaly that it explains.
+        # A histogram of the delays, in milliseconds, from the start of a fault to the detection of its anomaly.
         self._detection_delays = LogHistogram()
         engine = self._engine
-        analytics = self._analytics
+        recording = self._analytics
         common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
             "anomalies": lambda since: Anomalies(
-                anomalies=tuple(engine.get_anomalies(since)), recorded_since=analytics.start_time, **common_fields()
+                anomalies=tuple(engine.get_anomalies(since)), recorded_since=recording.start_time, **common_fields()
             ),
-            "metrics": lambda: Metrics(metrics=tuple(analytics.metrics()), **common_fields()),
+            "metrics": lambda: Metrics(metrics=tuple(recording.metrics()), **common_fields()),
             "series": lambda **arguments: SeriesAnswer(series=engine.series(**arguments), **common_fields()),
             "trend": lambda **arguments: TrendAnswer(trend=engine.analyze_trend(**arguments), **common_fields()),
             "decomposition": lambda **arguments: DecompositionAnswer(
@@ -131,7 +141,7 @@ class AnalystService:
         self._analytics.record_reading(self._clock.wall(), **sampler.read())
 
     def tick(self) -> AnalystReport:
-        """Analyze completed minutes, save and forecast if it is time to, and return the current report."""
+        """Analyze completed minutes and return the current report. Also save the recording and forecast when due."""
         self._detect_clock_jump()
         now = self._clock.boot()
         if now - self._saved_at >= SAVE_INTERVAL_SECONDS:
@@ -159,7 +169,7 @@ class AnalystService:
     def _run_query(self, query: Query) -> QueryResult | QueryFailure | None:
         """Run a query, or return None if its deadline has passed.
 
-        Running expired queries would make all the queries behind them late as well.
+        Running an expired query would only delay the queries that are waiting behind it.
         """
         query_id = query.query_id
         operation = query.operation
@@ -211,7 +221,7 @@ class AnalystService:
         )
 
     def _detect_clock_jump(self) -> None:
-        """Mark a gap in the recording if the clock was set or the host was suspended.
+        """Mark a gap in the recording if the wall clock has jumped, because it was set or the host was suspended.
 
         The skipped time must count as unknown, not as a period without events.
         """
@@ -231,8 +241,8 @@ class AnalystService:
         for anomaly in anomalies:
             if anomaly.id in already_counted or anomaly.opened_at < self._started_at - limits.MAX_EVENT_CLOCK_SKEW:
                 continue
-            severity = next(name for threshold, name in SEVERITY_LABELS if anomaly.severity >= threshold)
-            self._anomaly_counts[(str(anomaly.type), severity, anomaly.expected)] += 1
-            starts = [fault.start for fault in self._analytics.faults if fault.id in anomaly.explained_by]
-            if starts:
-                self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(starts)))
+            severity_label = next(label for threshold, label in SEVERITY_LABELS if anomaly.severity >= threshold)
+            self._anomaly_counts[(str(anomaly.type), severity_label, anomaly.expected)] += 1
+            fault_start_times = [fault.start for fault in self._analytics.faults if fault.id in anomaly.explained_by]
+            if fault_start_times:
+                self._detection_delays.add(1000 * max(0.0, self._clock.wall() - max(fault_start_times)))

@@ -1,4 +1,4 @@
-"""The main process's supervisor of the analyst: it starts the analyst on first use and restarts it if it exits.
+"""Supervises the analyst from the main process: starts the analyst on first use and restarts it if it exits.
 
 The *analyst* is the child process that records and analyzes metrics.
 """
@@ -24,6 +24,7 @@ from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.child import ChildProcess
 
 _THREAD_LIMIT_VARIABLES: Final = ("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS")
+"""The environment variables that set the number of threads in numpy's math libraries."""
 
 
 class AnalystProcess(ChildProcess):
@@ -57,7 +58,7 @@ class AnalystProcess(ChildProcess):
         return self._should_run.is_set()
 
     def request_report(self) -> AnalystReport:
-        """Return `report`, and start the analyst if it is not running."""
+        """Return the latest report without waiting for a new one, and start the analyst if it is not running."""
         self._should_run.set()
         return self.report
 
@@ -74,12 +75,12 @@ class AnalystProcess(ChildProcess):
     async def query(self, what: str, *, timeout: float = limits.ANALYST_QUERY_TIMEOUT, **fields: Any) -> bytes:
         """Run the operation named `what` with the arguments `fields`, and return its result as JSON.
 
-        `AnalystServices` describes the operations. Each caller of the API can have only one query in the analyst at a
-        time; further queries of that caller wait.
+        `AnalystServices` describes the operations. The analyst gets only one query at a time from each API client; that
+        client's further queries wait.
 
         Raises:
             AnalystUnavailable: No reply arrived within `timeout` seconds.
-            TooLarge: The query exceeds the message size limit, for example because it carries the data of many peers.
+            TooLarge: The query exceeds the message size limit, for example because it carries data from many nodes.
         """
         caller_lock = self._caller_locks.setdefault(caller_key(), asyncio.Lock())
         query = self._run_query(caller_lock, what, timeout, fields)
@@ -119,6 +120,7 @@ class AnalystProcess(ChildProcess):
     # ---- Lifecycle
 
     def _timeouts(self) -> tuple[int, float]:
+        """Return how many seconds the analyst may stay silent, and how many it may take to exit."""
         return limits.ANALYST_SILENCE_TIMEOUT, limits.ANALYST_EXIT_TIMEOUT
 
     def _create_receiver(self) -> Callable[[bytes], None]:
@@ -126,7 +128,8 @@ class AnalystProcess(ChildProcess):
 
     def _on_tick(self) -> None:
         if self._pending_queries:
-            self._update_priority()  # A newly started analyst lowers its own priority, so raise it again.
+            # A newly started analyst lowers its own priority, so restore normal priority.
+            self._update_priority()
 
     def _on_message(self, message: ToMain) -> None:
         if isinstance(message, AnalystReport):
