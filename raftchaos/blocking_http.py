@@ -1,8 +1,9 @@
 """The blocking HTTP client, built on the standard library alone.
 
-raftchaos has two HTTP clients, and both send each request exactly once. `http_client` is the asynchronous one, built on
-aiohttp. This module serves the code that cannot import aiohttp. The watchdog process that reverts faults may depend
-only on the standard library, and importing aiohttp would double the start-up time of the command line.
+raftchaos has two HTTP clients, and neither retries a request. `http_client` is the asynchronous one, built on aiohttp.
+This module is for two programs that avoid aiohttp. The first is the watchdog process that reverts faults, which must
+use only the standard library. The second is the command-line tool, whose start-up time would double if it imported
+aiohttp.
 
 Use `fetch` for a single request, and `BlockingConnection` to keep a connection open or to stream a response.
 """
@@ -25,7 +26,7 @@ class HttpEndpoint(NamedTuple):
     """The location of an HTTP server."""
 
     address: str
-    """`HOST:PORT`, or `HOST` for the default port. With a Unix socket, it only fills the Host header."""
+    """`HOST:PORT`, or `HOST` for the default port. With a Unix socket, it is used only for the Host header."""
     tls: ssl.SSLContext | None = None
     unix_socket: Path | None = None
 
@@ -112,7 +113,8 @@ class BlockingConnection(http.client.HTTPConnection):
         self.sock = sock
         sock.settimeout(self.timeout)
         if sock.family != socket.AF_UNIX:
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # Head and body are written separately.
+            # The headers and the body are written separately, so Nagle's algorithm would delay the body.
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if self._endpoint.tls is not None:
             self.sock = self._endpoint.tls.wrap_socket(sock, server_hostname=self.host, do_handshake_on_connect=False)
 
@@ -126,8 +128,9 @@ class BlockingConnection(http.client.HTTPConnection):
     ) -> http.client.HTTPResponse:
         """Send a request and return the response, of which only the status and the headers have been read."""
         self._is_between_requests = False
-        # A server may refuse a request and close the connection before reading the whole request. Its response or TLS
-        # alert is then more informative than the write error. If it sent neither, the read below fails too.
+        # A server may refuse a request and close the connection before reading the whole request. The server's response
+        # or TLS alert is then more informative than the write error, so ignore the write error. If the server sent
+        # neither, the read below raises an error instead.
         with contextlib.suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
             self.request(method, target, body, {"User-Agent": "raftchaos", **headers})
         with _translate_protocol_errors():
@@ -135,15 +138,17 @@ class BlockingConnection(http.client.HTTPConnection):
         return self._response
 
     def read_chunk(self) -> bytes:
-        """Return the next bytes of the response body as soon as any arrive, or no bytes at its end."""
+        """Return the next part of the response body as soon as it arrives, or `b""` at the end of the body."""
         response = self._response
         assert response is not None, "no request was sent"
         with _translate_protocol_errors():
-            # http.client would silently drop bytes that it has buffered beyond the end of the body.
+            # Bytes after the end of the body make the connection unsafe to reuse. Detect them now, because http.client
+            # silently drops them from its buffer.
             if response.length and len(response.peek()) > response.length:
                 self._has_surplus_bytes = True
             chunk = response.read1(_CHUNK_BYTES)
         if not chunk:
+            # `length` is the number of body bytes that are still expected.
             if response.length:
                 raise InvalidResponseError
             response.close()

@@ -1,4 +1,4 @@
-"""The OpenAPI document of the API. It is built from the table of routes, so the two always agree."""
+"""The OpenAPI document of the API. It is built from the table of routes, so it always matches the server."""
 
 from __future__ import annotations
 
@@ -90,6 +90,7 @@ def _parameters(route: Route) -> list[Json]:
 
 
 def _problem_schema() -> Json:
+    """Return the JSON schema of an error response (RFC 9457 problem details)."""
     string_fields = ("type", "title", "detail", "hint")
     return {
         "type": "object",

@@ -31,7 +31,7 @@ async def parse_body(request: web.Request, body_type: type[B]) -> B:
     data = await read_body(
         request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else limits.MAX_HTTP_BODY_BYTES
     )
-    # The raw header is compared first, because parsing it for `content_type` is slow.
+    # `request.content_type` parses the header, which is slow, so try an exact match of the raw header first.
     if data and request.headers.get("Content-Type") != JSON_MEDIA_TYPE and request.content_type != JSON_MEDIA_TYPE:
         raise UsageError(
             f"found a body of type {request.content_type!r}, expected {JSON_MEDIA_TYPE}",
@@ -64,7 +64,7 @@ def int_parameter(request: web.Request, key: str, default: int, *, minimum: int,
 
 
 def wants_linearizable_read(request: web.Request) -> bool:
-    """Return whether the caller asks for a linearizable read. Raise UsageError for an unknown consistency."""
+    """Return whether the query has `consistency=strong`. Raise UsageError unless the value is `strong` or `local`."""
     text = request.query.get("consistency", "local")
     if text not in ("local", "strong"):
         raise UsageError(f"found consistency={text[:60]!r}, expected local or strong")
@@ -103,6 +103,7 @@ def _invalid_body_error(
             return UsageError(
                 f"found {format_value(body[key])} in the field {key!r}, expected {_type_description(field.type)}"
             )
+    # Every field is valid here, so the error must come from a duplicate field, which decoding into a dict has hidden.
     return UsageError(f"the body has a duplicate field: {validation_error}")
 
 

@@ -17,16 +17,16 @@ RouteHandler = Callable[[Context, web.Request], Awaitable[web.StreamResponse]]
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """An HTTP method and a path, with their handler, the required role, and the types of their bodies."""
+    """An API endpoint: its HTTP method, path, required role, handler, and request and response types."""
 
     method: str
     path: str
     """The absolute path, in which `{name}` is a parameter."""
     role: Role
     handler: RouteHandler
-    """The first paragraph of the handler's docstring is published as the summary of the route."""
+    """The function that handles requests. The first paragraph of its docstring is published as the route's summary."""
     response_type: Any = dict[str, Any]
-    """The type of the response body, if that is JSON."""
+    """The type of the response body. It applies only to JSON responses."""
     body: type[ApiRequestBody] | None = None
     """The type of the request body, or None if the route takes none."""
     query: Mapping[str, str] = field(default_factory=dict)
@@ -34,7 +34,7 @@ class Route:
     media_type: str = "application/json"
     """The media type of the response."""
     allows_metrics_scrapers: bool = False
-    """Whether requests from the networks in `--metrics-allow` need no credentials."""
+    """Whether the route needs no credentials from clients in the networks listed in `--metrics-allow`."""
 
     @property
     def summary(self) -> str:

@@ -1,6 +1,8 @@
-"""The table of all routes of the API, with the role that each requires and the descriptions of its parameters.
+"""The table of all API routes, with their required roles and the descriptions of their query parameters.
 
-A *peer* is the running `raftchaos peer` that serves the API for its node. A *task* is an accepted experiment.
+A *peer* is a running `raftchaos peer` process, which serves the API. A *node* is a peer's entry in the cluster's
+registry. A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *season* is a periodic
+pattern in a metric, such as a daily cycle. Routes with `Role.OPEN` need no credentials.
 """
 
 from __future__ import annotations
@@ -74,6 +76,7 @@ _REPORT_QUERY: Final = {
     "soFar": "true: also report on a running task, covering its last 15 minutes",
     **_CONSISTENCY_QUERY,
 }
+# Peers use these parameters to fetch each other's records of a task, from which they build the task's report.
 _RECORD_QUERY: Final = {
     "asked": "true: also include the task itself, with its experiment and its runs",
     "until": "for a running task: include data up to this time, in milliseconds since 1970-01-01 UTC",
@@ -87,7 +90,7 @@ OCTET_STREAM: Final = "application/octet-stream"
 def _api(
     method: str, path: str, role: Role, handler: RouteHandler, response_type: Any = dict[str, Any], **options: Any
 ) -> Route:
-    """Return a route below `PREFIX`."""
+    """Return a route whose path is `path` prefixed with `PREFIX`."""
     return Route(method, PREFIX + path, role, handler, response_type, **options)
 
 

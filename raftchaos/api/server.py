@@ -1,4 +1,4 @@
-"""The HTTP server that serves the API of a *peer* (a running `raftchaos peer`) over TCP and over a Unix socket."""
+"""The HTTP server for the API of a *peer* (a running `raftchaos peer` process). It listens on TCP and a Unix socket."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ class ApiServer:
         return f"{host}:{port}"
 
     async def start_local(self, path: Path, policy: ListenerPolicy) -> None:
-        """Also listen on a Unix socket that only this user can open. Call this after `start`.
+        """Also listen on a Unix socket that only the OS user running the peer can open. Call this after `start`.
 
         Raises:
             HostEnvironmentError: The socket cannot be created.
         """
-        temporary_path = path.with_suffix(".new")  # The final path appears only once the socket listens.
+        temporary_path = path.with_suffix(".new")  # The socket appears at `path` only after it is listening.
         try:
-            # A peer that was killed during this step may have left the file.
+            # A peer that was killed while creating its socket may have left the temporary file behind.
             temporary_path.unlink(missing_ok=True)
             await self._create_listener(policy).listen_unix(temporary_path)
             publish_socket(temporary_path, path)
@@ -71,8 +71,8 @@ class ApiServer:
     async def stop(self) -> None:
         """End the event streams, give requests in progress a few seconds to finish, and close all listeners."""
         self._context.closing.set()
-        # Remove the socket file before closing the port. Once the port is free, another peer may take it and create a
-        # socket file of the same name, which must not be removed.
+        # Remove the socket file before closing the TCP port. Once the port is free, another peer may take it and create
+        # a socket file with the same name. Removing the file later could delete that peer's socket.
         if self._socket_path is not None:
             unpublish_socket(self._socket_path)
             self._socket_path = None
@@ -99,7 +99,12 @@ class ApiServer:
 
 
 def listen_error(address: str, service: str, option: str, error: OSError) -> HostEnvironmentError:
-    """Return the error for a `service` that cannot listen at `address`, which the command-line `option` sets."""
+    """Return the error to raise when `service` cannot listen at `address`.
+
+    Args:
+        service: The description of the server for the message, such as "the API".
+        option: The command-line option that sets the address.
+    """
     reason = _LISTEN_ERROR_REASONS.get(error.errno or 0) or error.strerror or str(error)
     return HostEnvironmentError(
         f"cannot listen on {address} for {service}: {reason}",

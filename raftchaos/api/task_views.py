@@ -1,11 +1,12 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that
-searches for weak spots by trying sets of faults.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that tries
+sets of faults to find those that break a service. A *probe* is a repeated check of the service's health.
 
-The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Either
-becomes a `TaskRow` for lists, or a `TaskView`, which adds the steps and runs. A summary has a size limit. The details
-that were dropped to meet the limit are listed in its `omitted_details`, which the API calls `shed`.
+The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both types
+can be converted to a `TaskRow`, for lists, or to a `TaskView`, which adds the steps and runs. A summary has a size
+limit. Its field `omitted_details` lists the details that were dropped to meet the limit. The API calls this field
+`shed`.
 """
 
 from __future__ import annotations
@@ -68,8 +69,9 @@ def find_task(state: ClusterState, task: str, now_ms: int) -> TaskView:
 def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, now_ms: int) -> TaskView:
     """Return the view of a finished task.
 
-    `submission` is the complete task as a node recorded it, if available. It supplies the details that the summary
-    omits.
+    Args:
+        submission: The complete task with its runs, as a node recorded it, or None if that is unavailable. It supplies
+            the details that the summary omits.
     """
     if submission is None:
         return _summary_view(summary, now_ms)
@@ -77,14 +79,15 @@ def finished_task_view(summary: FinishedTask, submission: TaskWithRuns | None, n
     conclusion = Conclusion(summary.status, summary.verdict, summary.explanation)
     progress = Progress(task, list(submission.runs))
     view = _summary_view(full_summary(progress, conclusion, summary.evaluation, summary.ended_ms), now_ms)
-    steps = zip(_unfinished_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
+    # Take the definition and runs of each step from the complete task, and its status and effects from the summary.
+    step_pairs = zip(_unfinished_view(task, submission.runs, now_ms).steps, view.steps, strict=True)
     return replace(
         view,
         description=task.orchestration.description,
         deadline_ms=task.deadline_ms,
         steps=tuple(
             replace(step, status=summarized_step.status, effects=summarized_step.effects)
-            for step, summarized_step in steps
+            for step, summarized_step in step_pairs
         ),
     )
 
@@ -105,12 +108,12 @@ def page_of_tasks(state: ClusterState, limit: int, after: str, now_ms: int) -> t
             )
         task_ids = task_ids[task_ids.index(after) + 1 :]
     page = task_ids[:limit]
-    runs: dict[str, list[Run]] = {task: [] for task in page}
+    runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in page}
     for run in state.runs.values():
-        if run.id.task in runs:
-            runs[run.id.task].append(run)
+        if run.id.task in runs_by_task:
+            runs_by_task[run.id.task].append(run)
     next_cursor = page[-1] if len(task_ids) > limit else ""
-    return tuple(_rows(state, runs, now_ms)), next_cursor
+    return tuple(_rows(state, runs_by_task, now_ms)), next_cursor
 
 
 def _ordered_task_ids(state: ClusterState) -> list[str]:
@@ -119,20 +122,20 @@ def _ordered_task_ids(state: ClusterState) -> list[str]:
 
 
 def _rows(state: ClusterState, runs: dict[str, list[Run]], now_ms: int) -> Iterator[TaskRow]:
-    for task, task_runs in runs.items():
-        unfinished_task = state.tasks.get(task)
+    for task_id, task_runs in runs.items():
+        unfinished_task = state.tasks.get(task_id)
         yield (
             _unfinished_row(unfinished_task, task_runs, now_ms)
             if unfinished_task
-            else _summary_row(decode_summary(state.finished_tasks[task]))
+            else _summary_row(decode_summary(state.finished_tasks[task_id]))
         )
 
 
 def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
     """Return the view of an unfinished task, with all its steps and runs."""
-    by_step: dict[int, list[Run]] = {}
+    runs_by_step: dict[int, list[Run]] = {}
     for run in runs:
-        by_step.setdefault(run.id.step, []).append(run)
+        runs_by_step.setdefault(run.id.step, []).append(run)
     steps = [
         StepView(
             name=step.name,
@@ -143,8 +146,8 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
             delay_before_seconds=step.delay_before_seconds,
             continue_on_failure=step.continue_on_failure,
             index=index,
-            status=_step_status(by_step.get(index, [])),
-            runs=tuple(_run_view(run) for run in sorted(by_step.get(index, []), key=lambda run: run.id)),
+            status=_step_status(runs_by_step.get(index, [])),
+            runs=tuple(_run_view(run) for run in sorted(runs_by_step.get(index, []), key=lambda run: run.id)),
             when="" if step.when is None else str(step.when),
         )
         for index, step in enumerate(task.orchestration.steps)
@@ -157,9 +160,9 @@ def _with_exploration(view: TaskView, exploration: Exploration | None, findings:
     if exploration is None:
         return view
     if exploration.is_sequential:
-        # In a sequential exploration, each step applies one set of faults to certain proxies. Hide the runs on nodes
-        # that have none of those proxies. These runs were skipped, and would wrongly suggest that a `when` condition
-        # had failed.
+        # A sequential exploration tries one set of faults per step, on certain proxies. On a node without any of those
+        # proxies, the step's run is skipped with the reason `CONDITION_FALSE`. Hide such runs, because that reason
+        # would wrongly suggest that a user's `when` condition was false.
         steps = tuple(
             replace(step, runs=tuple(run for run in step.runs if run.reason != run_reasons.CONDITION_FALSE))
             for step in view.steps
@@ -201,10 +204,14 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
 
 
 def _summary_row(task: FinishedTask) -> TaskRow:
+    """Return the row of a finished task.
+
+    `disarmed` lists the safety checks that the experiment disabled. `broke_in` is the point at which the service broke.
+    """
     started_step_numbers = [step.index + 1 for step in task.steps if step.status not in NOT_STARTED_STATUSES]
-    # A run with `granted_ms` was allowed to start.
+    # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     started_step_numbers += [run.id.step + 1 for run in task.runs if run.granted_ms]
-    steps_omitted = "steps" in task.omitted_details  # Without all steps, their count is unknown.
+    steps_omitted = "steps" in task.omitted_details  # If steps were omitted, their number is unknown.
     return TaskRow(
         id=task.id,
         name=task.name,
@@ -242,12 +249,20 @@ def _summary_row(task: FinishedTask) -> TaskRow:
 
 
 def reason_view(reason: AnyReason) -> ReasonView:
-    """Return the API view of a reason: its code, its text and its structured data."""
+    """Return the API view of a reason for a task's outcome: the reason's code, text and structured data."""
     return ReasonView(reason.code, describe(reason, plain=True), reason.facts(), reason.probe_names())
 
 
 def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
-    """Return what the task observed about the service. `broken`, `unknown` and `survived` hold sentences for users."""
+    """Return what the task observed about the service under test.
+
+    Four fields of the result hold sentences for users:
+
+    - `clients` says what the service's clients experienced during the faults.
+    - `broken` says why the service did not recover.
+    - `unknown` says why the outcome is unknown.
+    - `survived` says how long faults were active and how many checks failed during that time.
+    """
     return ServiceOutcome(
         clients=describe(evaluation.client_summary),
         recovered_ms=evaluation.recovered_ms,
@@ -263,6 +278,11 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
 
 
 def _probe_outcome(summary: StoredProbeSummary) -> ProbeOutcome:
+    """Return the API view of a probe's results.
+
+    `asked` counts all checks, `bad` the failed checks, and `unknown` the checks that could not run. `found` is the
+    latest measured value. `under` holds the counts for the time when faults were active.
+    """
     counts = summary.counts_during_faults
     return ProbeOutcome(
         name=summary.name,
@@ -289,6 +309,7 @@ def _breach_point(evaluation: Evaluation) -> BreachPoint | None:
 
 
 def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
+    """Return the row of an unfinished task. `final` is the status with which the task will end, if already known."""
     failed_step_indexes = {run.id.step for run in runs if run.status in FAILED_STATUSES}
     return TaskRow(
         id=task.id,
@@ -319,6 +340,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
 
 
 def _run_view(run: Run) -> RunView:
+    """Return the view of a run. `why` is the run's `reason` in plain words."""
     return RunView(
         id=str(run.id),
         iteration=run.id.iteration,

@@ -1,7 +1,8 @@
 """Conversion of the peer's state into the response types of `raftchaos.model.api`, without side effects.
 
-A *peer* is the running `raftchaos peer` of a node. A *task* is an accepted experiment, and a *run* is one step of a
-task on one node. A *halt* is an emergency stop. An *observer* is a member that receives the Raft log but does not vote.
+A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry. A *task* is an
+accepted experiment, and a *run* is one step of a task on one node. A run is *live* while its faults may be active. A
+*halt* is an emergency stop. An *observer* is a node that receives the Raft log but does not vote.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ def staleness_reason(status: ReplicaStatus) -> str:
 
 
 class EnvelopeFields(TypedDict, total=False):
-    """The fields with which a response gives the Raft index of its data and says whether that may be stale."""
+    """The metadata of a response: the Raft index of its data, and whether that data may be stale."""
 
     index: int
     stale: bool
@@ -49,11 +50,16 @@ def envelope(index: int, stale_reason: str) -> EnvelopeFields:
 
 
 def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> ClusterStatus:
-    """Return the status of this peer and its cluster."""
+    """Return the status of this peer and its cluster.
+
+    `unsafe` lists the reasons not to start an experiment now, and `faulty` lists the nodes on which faults may be
+    active. `confirmed_ms` is the last time at which a majority confirmed that this peer is up to date.
+    """
     replica = services.status()
     state = services.state
     health = services.health()
-    # Leave out what injected faults explain, so that the effects of one experiment do not block the next.
+    # `unexplained=True` scores only the time during which no fault was active on this node. Otherwise, the effects of
+    # one experiment could block the next.
     score = services.health_score(unexplained=True)
     local_halts = [halt for halt in services.local_halts() if halt.id not in state.halts]
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
@@ -100,7 +106,7 @@ def _unsafe_reasons(
 ) -> Iterator[str]:
     """Yield the reasons not to start an experiment now.
 
-    `score` is the health of this node only, so that the status never waits for other nodes.
+    `score` covers only this node, so that a status request never has to wait for other nodes.
     """
     has_quorum = replica.leader is not None and replica.quorum.has_quorum
     if not has_quorum:
@@ -109,7 +115,8 @@ def _unsafe_reasons(
         yield "this peer has not caught up with the cluster yet"
     if halted:
         yield "a halt is in force"
-    # Without a quorum, nodes revert their faults but cannot record that, so the state is outdated.
+    # Without a quorum, nodes revert their faults but cannot record this in the replicated state. The state would then
+    # list disruptions that have already ended.
     if has_quorum:
         yield from _ongoing_disruptions(state, nodes_with_faults)
     if score is not None and score.score is not None and score.score < MIN_HEALTHY_SCORE:
@@ -170,6 +177,11 @@ def _node_view(
     replication_lag: Mapping[str, int],
     envelope_fields: EnvelopeFields,
 ) -> NodeView:
+    """Build the view of a node.
+
+    `called` lists the proxies that clients have used recently. `behind` is the number of committed log entries that the
+    node has not acknowledged.
+    """
     name = node.name
     quorum = replica.quorum
     is_observer = node.name in replica.observers
@@ -179,8 +191,8 @@ def _node_view(
         role = "observer"
     else:
         role = ""
+    # The view omits `node.incidents`, because the verdicts of tasks already report those incidents.
     return NodeView(
-        # The node's incidents are left out, because the verdicts of tasks already report them.
         name=name,
         incarnation=node.incarnation,
         directory=node.data_directory_id,
@@ -200,7 +212,8 @@ def _node_view(
         role=role,
         leader=name == replica.leader,
         voter=name in quorum.voters,
-        # Only the leader is connected to an observer, and marks it as failed when it stops responding.
+        # Only the leader has connections to observers, so other peers cannot tell whether one is reachable. Use the
+        # node's status instead: the leader marks an unresponsive observer as failed.
         reachable=node.status is not NodeStatus.FAILED if is_observer else name in quorum.reachable,
         behind=0 if name == replica.leader else replication_lag.get(name),
         live_runs=tuple(live_runs),

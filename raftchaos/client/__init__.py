@@ -1,4 +1,4 @@
-"""The asynchronous, typed client of the HTTP API. The command line uses it, and so can your own programs.
+"""The asynchronous, typed client of the HTTP API. The CLI uses it, and so can your own programs.
 
     async with Client(["127.0.0.1:7480", "127.0.0.1:7482"]) as client:
         task = await client.submit(document)
@@ -7,11 +7,12 @@
 A *peer* is a running `raftchaos peer`, and a *node* is its entry in the cluster's registry. A *task* is an accepted
 experiment, and a *run* is one step of a task on one node. A *halt* is an emergency stop that reverts all faults.
 
-Any peer can serve any request, so the client fails over from one peer to the next, starting with the one that responded
-last. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes are idempotent.
+Any peer can serve any request, so the client fails over from one peer to the next. It first tries the peer that
+responded most recently. Retrying a write is safe: tasks and halts carry an id that the client chooses, and other writes
+are idempotent.
 
 Responses are instances of the classes in `raftchaos.model.api`. Their fields are those of docs/api.md in snake case, so
-`activeMs` becomes `active_ms`. An error response is raised as the class in `raftchaos.errors` that has the same code.
+`activeMs` becomes `active_ms`. An error response raises the exception in `raftchaos.errors` with the same error code.
 
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
 - `tasks`, `schedules`, `access` and `analytics` add the other methods as mixins, which share the helpers in `base`.
@@ -60,12 +61,13 @@ from raftchaos.model.api.faults import (
 )
 
 HALT_GRACE_SECONDS = 1.0
-"""The time that a halt waits for the remaining peers after the first has responded."""
+"""The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
 RECENT_RESPONSE_SECONDS = 1.0
 """A peer that responded within this time is assumed to be still responsive."""
 BACKUP_TIMEOUT_SECONDS = 30.0
-"""Long enough to transfer a few megabytes over a slow link."""
+"""The timeout for downloading a backup. It is long enough to transfer a few megabytes over a slow link."""
 MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
+"""The timeout for requests that change the cluster's membership. It exceeds the peer's own limit for such a change."""
 
 __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 
@@ -73,16 +75,18 @@ __all__ = ["Client", "Credentials", "Json", "new_task_id"]
 class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
     """A client of one cluster.
 
-    Besides the errors that a peer returns, every request can raise `Unreachable` if no peer responds, `NoQuorum` if the
-    cluster has no majority (a write has then certainly not happened), and `OutcomeUnknown` if a write may have
-    happened.
+    Besides the errors that a peer returns, every request can raise:
+
+    - `Unreachable`: No peer responds.
+    - `NoQuorum`: The cluster has no majority. If the request was a write, it has certainly had no effect.
+    - `OutcomeUnknown`: A write may or may not have taken effect.
 
     Args:
         peers: One or more API addresses (`HOST:PORT`), which are tried in turn. Write `http://HOST:PORT` for a peer
             that runs with `--insecure`.
         timeout: The number of seconds for which a call keeps retrying.
         credentials: The identity of the caller, such as `Credentials.of(TOKEN)`. Without credentials, the client uses
-            the Unix socket of a peer that the same user runs on this machine.
+            the Unix socket of a peer that runs on this machine as the same OS user.
     """
 
     def __init__(
@@ -148,11 +152,14 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         )
 
     async def remove_node(self, name: str) -> None:
-        """Remove a node from the cluster. Raise Refused while it is alive and has runs."""
+        """Remove a node from the cluster. Raise Refused if the node is alive and has runs."""
         await self._delete(f"/nodes/{path_segment(name)}", RemovalAnswer, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def join(self, body: JoinBody) -> JoinAnswer:
-        """Add a new peer to the cluster. Raise Conflict if a peer with another data directory already has that name."""
+        """Add a new peer to the cluster.
+
+        Raise Conflict if `body.name` is already used by a peer with a different data directory.
+        """
         return await self._post("/join", JoinAnswer, body, attempt_timeout=MEMBERSHIP_TIMEOUT_SECONDS)
 
     async def metrics(self, *, peer: str | None = None) -> str:
@@ -173,7 +180,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         )
         return data
 
-    # ---- Support for `raftchaos console`
+    # ---- Support for `raftchaos console`, which serves the web console to a browser
 
     async def relay(self, method: str, target: str, body: bytes | None) -> RelayedResponse:
         """Forward a browser's request to any responsive peer, and return the response.
@@ -182,12 +189,13 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             target: The path of the request, with its query.
 
         Raises:
-            OutcomeUnknown: A write may have happened. It is not retried.
+            OutcomeUnknown: A write may or may not have taken effect. It is not retried.
             RaftchaosError: The peer returned an error.
         """
         loop = asyncio.get_running_loop()
         if loop.time() - self._last_relayed_at > RECENT_RESPONSE_SECONDS:
-            # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout below.
+            # Find a responsive peer with a quick request first. Otherwise, the request below could spend its whole long
+            # timeout waiting for a hung peer.
             await self.status()
         request = ApiRequest(method, target, body=body, relayed=True)
         reply: RelayedResponse = await self._transport.call(
@@ -197,7 +205,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         return reply
 
     async def learn_peers(self) -> None:
-        """Add the cluster's other peers to those that the client can fail over to."""
+        """Add the cluster's other peers to the client's list of addresses for failover."""
         self._transport.add_peers(node.api_address for node in await self.nodes())
 
     # ---- Halts and faults
@@ -210,7 +218,8 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             for request in asyncio.as_completed(requests):
                 with suppress(RaftchaosError):
                     await request
-                    await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)  # A frozen peer must not delay the result.
+                    # Do not wait long for a hung peer.
+                    await asyncio.wait(requests, timeout=HALT_GRACE_SECONDS)
                     break
         finally:
             for request in requests:
@@ -219,7 +228,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         acknowledgments = [response for response in outcomes if isinstance(response, HaltAnswer)]
         if not acknowledgments:
             raise next(error for error in outcomes if isinstance(error, BaseException))
-        # `told` names the nodes that the halt has reached, and `logged` says whether it is in the Raft log.
+        # `told` lists the nodes to which the halt was sent. `logged` says whether the halt is in the Raft log.
         notified_nodes = sorted({name for response in acknowledgments for name in response.told})
         is_logged = any(response.logged for response in acknowledgments)
         return HaltAnswer(body.id, is_logged, tuple(notified_nodes))
@@ -233,17 +242,20 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         return (await self._get("/faults", FaultTypes)).faults
 
     async def active_faults(self, *, peer: str | None = None, node: str = "") -> tuple[ObservedFault, ...]:
-        """Return the faults that are actually active on a machine, compared with those recorded in its undo journal.
+        """Return the faults that are actually active on a machine, and whether its undo journal lists each of them.
+
+        The undo journal is the file in which a peer records how to revert its faults.
 
         Args:
             peer: The peer to query. The default is the first of the client's peers.
             node: The node whose faults to return. The contacted peer forwards the request to that node.
         """
-        # With `node`, any peer can forward the request. Otherwise the result depends on the peer, so do not fail over.
+        # With `node`, any peer can forward the request. Without it, each peer reports its own faults, so the client
+        # must not fail over.
         target_peer = peer or (None if node else self.peers[0])
         return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults
 
-    # ---- Proxies. Each belongs to one peer, so these methods do not fail over.
+    # ---- Proxies. Each proxy belongs to one peer, so these methods do not fail over.
 
     async def proxies(self, *, peer: str | None = None) -> tuple[ProxyView, ...]:
         """Return the proxies of `peer`, by default the first of the client's peers."""
@@ -255,9 +267,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         """Start a proxy on `peer`, by default the first of the client's peers.
 
         Args:
-            cluster: The ports (`HOST:FIRST-LAST`) for proxies to the other servers that the upstream announces.
-            **files: Paths on the peer's machine, as in `ProxyBody`: `certificate` and `key` to terminate TLS, and `ca`
-                and `client_certificate` for an `https://` upstream.
+            cluster: A port range (`HOST:FIRST-LAST`), for an upstream that is a cluster of servers. Each server that
+                the upstream announces to its clients gets its own proxy on a port in this range.
+            **files: Paths on the peer's machine, as in `ProxyBody`. Use `certificate` and `key` to terminate TLS. Use
+                `ca` and `client_certificate` to connect to an `https://` upstream.
 
         Raises:
             Conflict: The proxy conflicts with an existing one.

@@ -1,4 +1,7 @@
-"""The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail."""
+"""The client's methods for tokens, certificates, certificate authorities (CAs) and the audit trail.
+
+A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry.
+"""
 
 from __future__ import annotations
 
@@ -42,13 +45,19 @@ class AccessCalls(ClientBase):
         return await self._get("/tokens", Tokens, fresh=True)
 
     async def create_token(self, name: str, role: Role, seconds: float | None = None) -> IssuedToken:
-        """Create an API token. Its secret is returned only once. Raise Conflict if the name is in use."""
+        """Create an API token with a lifetime of `seconds`. Raise Conflict if the name is in use.
+
+        The result contains the token's secret, which cannot be retrieved later.
+        """
         return await self._post("/tokens", IssuedToken, TokenBody(name, role, seconds))
 
     async def create_certificate(
         self, name: str, role: Role, request: str, seconds: float | None = None
     ) -> IssuedCertificate:
-        """Issue a client certificate for a certificate signing request in PEM format."""
+        """Issue a client certificate with a lifetime of `seconds`.
+
+        `request` is a certificate signing request in PEM format.
+        """
         return await self._post("/tokens/certificate", IssuedCertificate, CertificateBody(name, role, request, seconds))
 
     async def create_join_token(self, *, seconds: float | None = None, single: bool = False) -> IssuedToken:
@@ -62,22 +71,23 @@ class AccessCalls(ClientBase):
         """Revoke a token and return its id.
 
         Args:
-            token: The token's id, its name or its complete text. The secret is never sent.
+            token: The token's id, its name, or the whole token including its secret. The secret is never sent.
 
         Raises:
             NotFound: The token does not exist.
-            UsageError: `token` has none of these forms.
+            UsageError: `token` is not an id, a name or a whole token.
         """
         from raftchaos.identity.tokens import token_reference
 
         id_or_name = token_reference(token)
         response = await self._delete(f"/tokens/{path_segment(id_or_name)}", RevokedToken)
+        # The response is None if an earlier attempt succeeded but its response was lost. `revoked` is the token's id.
         return id_or_name if response is None else response.revoked
 
     async def authority(self) -> Authorities:
-        """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
+        """Return the trusted CAs, and the nodes that have not yet switched to the newest CA."""
         return await self._get("/authority", Authorities, fresh=True)
 
     async def rotate_authority(self) -> RotatedAuthority:
-        """Start to replace the cluster's CA. Raise Refused if the peer does not have the CA's key."""
+        """Start replacing the cluster's CA. Raise Refused if the contacted peer does not have the current CA's key."""
         return await self._post("/authority/rotate", RotatedAuthority)

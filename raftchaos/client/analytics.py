@@ -32,12 +32,12 @@ _QUERY_TIMEOUT_SECONDS = limits.ANALYST_QUERY_TIMEOUT + 1.0
 class AnalyticsCalls(ClientBase):
     """The analytics methods of `Client`.
 
-    Each peer records its own metrics. A method queries `peer`, or else the first peer that responds. Times are in
-    seconds since the epoch.
+    Each peer records its own metrics. Each method queries the peer given as `peer`, by default the first peer that
+    responds. `since`, `start` and `end` are in seconds since the epoch.
     """
 
     async def anomalies(self, since: float | None = None, *, peer: str | None = None) -> Anomalies:
-        """Return the anomalies that were open at `since` or later, by default in the last hour."""
+        """Return the anomalies that were ongoing at any time after `since`, which defaults to an hour ago."""
         return await self._query_analytics("/analytics/anomalies", Anomalies, {"since": since}, peer)
 
     async def recorded_metrics(self, *, peer: str | None = None) -> Metrics:
@@ -53,7 +53,10 @@ class AnalyticsCalls(ClientBase):
         *,
         peer: str | None = None,
     ) -> SeriesAnswer:
-        """Return the recorded values of a metric. An unknown metric raises NotFound, which lists the known ones."""
+        """Return the recorded values of a metric, at intervals of `step` seconds.
+
+        An unknown metric raises NotFound, which lists the known ones.
+        """
         query = {"start": start, "end": end, "stepSeconds": step}
         return await self._query_analytics(f"/analytics/series/{path_segment(metric)}", SeriesAnswer, query, peer)
 
@@ -79,9 +82,10 @@ class AnalyticsCalls(ClientBase):
         *,
         peer: str | None = None,
     ) -> DecompositionAnswer:
-        """Split a metric into trend, seasons and remainder; by default for the last week.
+        """Split a metric into a trend, seasons (periodic patterns) and a remainder. The default range is the last week.
 
-        `step` and `periods` (the lengths of the seasons) are in seconds. By default the peer chooses them.
+        `step` is the interval between values, and `periods` are the lengths of the seasons, all in seconds. By default
+        the peer chooses them.
 
         Raises:
             NotFound: The metric is unknown.
@@ -102,7 +106,7 @@ class AnalyticsCalls(ClientBase):
         return await self._query_analytics("/analytics/insights", Insights, {}, peer)
 
     async def health(self, *, peer: str | None = None) -> HealthAnswer:
-        """Return the health score of the last minute, with its factors."""
+        """Return the health score for the last minute, and the factors that contribute to it."""
         return await self._query_analytics("/analytics/health", HealthAnswer, {}, peer)
 
     async def impact(self, task: str, *, peer: str | None = None) -> ImpactAnswer:
@@ -117,7 +121,7 @@ class AnalyticsCalls(ClientBase):
     async def raw_analytics(
         self, path: str, query: Mapping[str, str], *, peer: str, max_bytes: int, timeout: float
     ) -> bytes:
-        """Return a peer's undecoded response for a path below `/analytics`, for callers that merge several responses.
+        """Return a peer's undecoded response to `GET /analytics/{path}`, for callers that merge several responses.
 
         The request is not retried. A response of more than `max_bytes` raises TooLarge.
         """
@@ -126,7 +130,7 @@ class AnalyticsCalls(ClientBase):
         return data
 
     async def _query_analytics(self, path: str, response_type: type[R], query: dict[str, Any], peer: str | None) -> R:
-        """Send a query, with enough time for the analyst to fit a model."""
+        """Send a query, with a timeout that is long enough for the analyst to fit a statistical model."""
         parameters = {key: str(value) for key, value in query.items() if value is not None}
         request = ApiRequest("GET", PREFIX + path, parameters, response_type=response_type)
         timeout = max(self._transport.timeout, _QUERY_TIMEOUT_SECONDS)

@@ -21,7 +21,7 @@ async def backup(context: Context, request: web.Request) -> web.StreamResponse:
 
     The file is sent in chunks. A client that stops reading for `limits.SSE_WRITE_TIMEOUT` seconds is disconnected.
     """
-    await read_state(context, request)  # Wait until the state is as current as the request demands.
+    await read_state(context, request)  # Wait until the state meets the consistency level of the request.
     if context.backups_in_progress >= _MAX_CONCURRENT_BACKUPS:
         raise Busy(f"this peer is already sending {context.backups_in_progress} backups, which is the maximum")
     context.backups_in_progress += 1
@@ -32,6 +32,7 @@ async def backup(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def _send_in_chunks(request: web.Request, data: bytes) -> web.StreamResponse:
+    """Send `data` as the response. The write timeout is the same as for server-sent events (SSE)."""
     response = web.StreamResponse(headers={"Content-Type": "application/octet-stream", "Cache-Control": "no-store"})
     response.content_length = len(data)
     try:

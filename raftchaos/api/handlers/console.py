@@ -1,6 +1,7 @@
 """Handlers that serve the static files of the web console.
 
-The files contain no data about the cluster, so they need no credentials. The page fetches all its data from the API.
+The files contain no data about the cluster, so anonymous clients may fetch them. The console's page loads all its data
+from the API.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ _HEADERS: Final = {
 }
 
 _FAIR_QUEUE: Final = CpuBudget(cpu_share=0.05, burst_seconds=0.1)
-"""Limits the CPU time spent on these anonymous requests. Sending a large file over TLS takes about a millisecond."""
+"""Limits the CPU time spent on serving the static files, which anyone may request. Clients take turns.
+
+Sending a large file over TLS takes about a millisecond.
+"""
 
 
 class _StaticFile(NamedTuple):
@@ -82,7 +86,10 @@ async def serve_static_file(request: web.Request, name: str) -> web.StreamRespon
 
 @cache
 def _load_files() -> Mapping[str, _StaticFile]:
-    """Return all static files by name. Requests are looked up in this table, which rules out path traversal."""
+    """Return all static files by name.
+
+    A requested name is only looked up in this mapping, never on disk, which rules out path traversal.
+    """
     files = {}
     for path in filter(Path.is_file, STATIC_DIRECTORY.iterdir()):
         content = path.read_bytes()

@@ -1,10 +1,12 @@
 """Handlers that change tasks, nodes, halts and proxies.
 
 A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *halt* is an emergency stop that
-reverts all faults. A *peer* is the running `raftchaos peer` of a node. A response's *envelope* gives the Raft index of
-its data.
+reverts all faults. A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's
+registry. The *envelope* of a response is the metadata that gives the Raft index of the response's data. The code calls
+an experiment an `orchestration`.
 
-Clients may retry these requests: a repeated request has no further effect, provided that any id in it is the same.
+Clients can safely retry these requests, because a repeated request has no further effect. For a request that creates a
+task or a halt, this holds only if every attempt carries the same id.
 """
 
 from __future__ import annotations
@@ -77,7 +79,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
     caller = CALLER.get()
     pod_lookup_error = None
-    # The nodes may run their checks as root, so a viewer must not be able to trigger them.
+    # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.
     is_operator = caller is not None and caller.allows(Role.OPERATOR)
     try:
         if is_operator:
@@ -86,16 +88,17 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
             raise Refused("only an operator can look up pods", hint="use a token with the role operator")
     except Refused as error:
         pod_lookup_error = error
-    planning_state = pack_dry_run_state(context.services.state)
+    packed_state = pack_dry_run_state(context.services.state)
     view = await context.validator_pool.run_in_worker(
-        caller_key(), PreviewAnswer, dry_run_from_plain, planning_state, orchestration, context.now_ms()
+        caller_key(), PreviewAnswer, dry_run_from_plain, packed_state, orchestration, context.now_ms()
     )
     if pod_lookup_error is not None:
         view = replace(view, accepted=False, refusals=(_refusal(pod_lookup_error),))
     if view.accepted and is_operator:
         try:
             actions_by_step = await context.services.check_targets("", orchestration)
-            # `deeds` says what the step would do on each node, and `asked` that the nodes have checked the experiment.
+            # `deeds` describes what the step would do on each node. `asked=True` means that the nodes have checked the
+            # experiment.
             steps = [
                 replace(step, deeds=dict(actions)) for step, actions in zip(view.steps, actions_by_step, strict=False)
             ]
@@ -112,9 +115,9 @@ def _refusal(error: Refused) -> RefusalView:
 async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
     """Cancel a task and revert its faults."""
     reason = (await parse_body(request, CancelBody)).reason
-    task = _task_id_from_path(context, request)
-    await await_write(context, context.services.execute(CancelTask(task, reason)))
-    return _task_response(context, task)
+    task_id = _task_id_from_path(context, request)
+    await await_write(context, context.services.execute(CancelTask(task_id, reason)))
+    return _task_response(context, task_id)
 
 
 async def pause(context: Context, request: web.Request) -> web.StreamResponse:
@@ -164,13 +167,17 @@ async def join(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, JoinBody)
     _check_may_join(context, body)
     if body.token:
+        # Attribute the write to the joining peer, and record which join token it used.
         CALLER.set(Caller(body.name, Role.VIEWER, request.remote or "", f"join-token {body.token}"))
-    membership = await await_write(context, context.services.join(body))
-    return json_response(replace(membership, **context.envelope_after_write))
+    join_answer = await await_write(context, context.services.join(body))
+    return json_response(replace(join_answer, **context.envelope_after_write))
 
 
 def _check_may_join(context: Context, body: JoinBody) -> None:
-    """Raise Unauthenticated or Forbidden unless the caller is an admin or proves possession of the join token."""
+    """Raise Unauthenticated or Forbidden unless the caller is an admin or proves possession of the join token.
+
+    `body.token` is only the id of the token. `body.proof` is a signature made with the token.
+    """
     caller = CALLER.get()
     if caller is not None and not body.token:
         if not caller.allows(Role.ADMIN):
@@ -207,6 +214,9 @@ async def resume(context: Context, request: web.Request) -> web.StreamResponse:
 async def add_proxy(context: Context, request: web.Request) -> web.StreamResponse:
     """Start a proxy. With `certificate` (a path on the node, or `auto`) and `key`, the proxy terminates TLS. `upstream`
     may be `https://…`. With `cluster`, each server that the upstream announces also gets a proxy.
+
+    `cluster` is the range of ports for those additional proxies. It is meant for an upstream that consists of several
+    servers and sends their addresses to its clients.
     """
     body = await parse_body(request, ProxyBody)
     tls_options = body.certificate, body.key, body.ca, body.client_certificate, body.tls
@@ -245,23 +255,28 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
 
 
 def _task_id_from_path(context: Context, request: web.Request) -> str:
-    """Return the task id in the path. It is not looked up, because this peer's copy of the state may be out of date."""
+    """Return the task id in the request's path.
+
+    Only the id's syntax is checked, because this peer's copy of the state may not contain a new task yet.
+    """
     return validate_task_id(request.match_info["id"])
 
 
 async def _control_unfinished_task(
     context: Context, request: web.Request, command: type[PauseTask | ResumeTask | ApproveTask], past_participle: str
 ) -> web.StreamResponse:
+    """Pause, resume or approve a task. `past_participle` names the action in the error for a finished task."""
     await parse_body(request, EmptyBody)
-    task = _task_id_from_path(context, request)
-    if task in context.services.state.finished_tasks:  # The state machine would only report an unknown task.
-        status = find_task(context.services.state, task, context.now_ms()).status
+    task_id = _task_id_from_path(context, request)
+    # Without this check, the state machine would report a finished task as unknown.
+    if task_id in context.services.state.finished_tasks:
+        status = find_task(context.services.state, task_id, context.now_ms()).status
         raise Conflict(
-            f"the task {task} has ended ({status}), so it cannot be {past_participle}",
-            hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task}"),
+            f"the task {task_id} has ended ({status}), so it cannot be {past_participle}",
+            hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task_id}"),
         )
-    await await_write(context, context.services.execute(command(task)))
-    return _task_response(context, task)
+    await await_write(context, context.services.execute(command(task_id)))
+    return _task_response(context, task_id)
 
 
 async def _set_drained(context: Context, name: str, drained: bool) -> web.StreamResponse:
@@ -286,10 +301,12 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
     """Run the experiment of a task again. With `seed: new`, random targets are chosen anew."""
     body = await parse_body(request, RerunBody)
     state = context.services.state
-    task = validate_task_id(request.match_info["id"])
-    find_task(state, task, context.now_ms())  # This raises NotFound for an unknown task.
+    task_id = validate_task_id(request.match_info["id"])
+    find_task(state, task_id, context.now_ms())  # This raises NotFound for an unknown task.
     orchestration = (
-        state.tasks[task].orchestration if task in state.tasks else await _fetch_finished_experiment(context, task)
+        state.tasks[task_id].orchestration
+        if task_id in state.tasks
+        else await _fetch_finished_experiment(context, task_id)
     )
     if body.seed == "new":
         orchestration = replace(orchestration, seed=secrets.randbelow(MAX_SEED + 1))
@@ -297,10 +314,11 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def _fetch_finished_experiment(context: Context, task: str) -> ResolvedOrchestration:
-    """Return the experiment of a finished task from the record that any node keeps of that task.
+    """Return the experiment of a finished task, fetching it from other nodes if necessary.
 
-    The replicated state has only a summary of a finished task. A node's record has the whole experiment, except for any
-    secrets in it.
+    The replicated state has only a summary of a finished task. Each node also keeps its own record of the task, which
+    contains the whole experiment except for its secrets. If secrets were removed, the recorded experiment no longer
+    matches the fingerprint in the summary.
 
     Raises:
         Refused: No node has the experiment any longer, or the experiment contained secrets.

@@ -1,8 +1,9 @@
 """Read-only handlers for the status, nodes, tasks, proxies, faults, audit trail, metrics and health checks.
 
-A *peer* is the running `raftchaos peer` of a node. A *task* is an accepted experiment, and a *run* is one step of a
-task on one node. A *halt* is an emergency stop. The *undo journal* records how to revert each active fault. A
-response's *envelope* gives the Raft index of its data and says whether the data may be stale.
+A *peer* is a running `raftchaos peer` process, and a *node* is a peer's entry in the cluster's registry. A *task* is an
+accepted experiment, and a *run* is one step of a task on one node. A run is *live* while its faults may be active. A
+*halt* is an emergency stop. The *undo journal* records how to revert each active fault. The *envelope* of a response is
+the metadata that gives the Raft index of the response's data and says whether that data may be stale.
 """
 
 from __future__ import annotations
@@ -75,8 +76,9 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
     view = find_task(read.state, request.match_info["id"], context.now_ms())
-    # An exploration is an automatic search for weak spots. Its findings rarely fit into the stored summary of a task,
-    # and `shed` then lists what was omitted. This node's own record of the task has all findings.
+    # An exploration is an automatic search for faults that break a service. The replicated state keeps only a summary
+    # of a finished task, and the summary is usually too small for all findings. `view.shed` lists the omitted details.
+    # Read them from this node's own record of the task.
     if view.exploration is not None and view.shed:
         record = await context.services.records.read(view.id)
         view = finished_task_view(
@@ -91,6 +93,7 @@ async def proxies(context: Context, request: web.Request) -> web.StreamResponse:
     """List the proxies of a node with their counters."""
     name = context.services.name
     views = [proxy_view(name, proxy, {}) for proxy in await context.services.proxies()]
+    # An operation is a type of command or query that has passed through the proxies.
     operations = tuple(operation.view() for operation in sort_by_requests(context.services.traffic.operations))
     return json_response(Proxies(name, tuple(views), operations, **_local_envelope(context)))
 
@@ -108,7 +111,10 @@ async def faults(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def active_faults(context: Context, request: web.Request) -> web.StreamResponse:
-    """List the active faults of a node, compared with its undo journal. The field `mark` flags each difference."""
+    """List the active faults of a node, compared with its undo journal. The field `mark` flags each difference.
+
+    For example, `mark` is `missing` if the journal lists a fault that was not found on the machine.
+    """
     fault_states = tuple(await context.services.observed_faults())
     return json_response(ObservedFaults(context.services.name, fault_states, **_local_envelope(context)))
 
@@ -140,7 +146,7 @@ async def readyz(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 def _health_check(context: Context, health: PeerHealth) -> HealthCheck:
-    """Return the body of a health check. Only authenticated callers see the node's name and the reasons."""
+    """Return the body of a health check. Only authenticated callers see the node's name and its problems."""
     if CALLER.get() is None:
         return HealthCheck(health.live, health.ready)
     return HealthCheck(health.live, health.ready, context.services.name, health.reasons)
@@ -154,4 +160,5 @@ def node_not_found(name: str) -> NotFound:
 
 
 def _local_envelope(context: Context) -> EnvelopeFields:
+    """Return the envelope for a response whose data comes from this peer rather than from the replicated state."""
     return envelope(context.services.applied_index, staleness_reason(context.services.status()))

@@ -1,12 +1,13 @@
 """Handlers for the report of a task.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. Each node keeps its own *record* of a
-task (`TaskRecord`), with the traffic and the probe results that the node observed. The node that receives the request
-fetches the records of all other nodes from their *peers* (their raftchaos processes), and merges the records into the
-report. The report's timeline is divided into *spans* of equal length.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *peer* is the raftchaos process of
+a node. Each node keeps its own *record* of a task (`TaskRecord`), with the traffic and the probe results that the node
+observed. To build a report, the node that receives the request fetches the records of all other nodes and merges them
+with its own. The report's timeline is divided into *spans* of equal length.
 
-A record's field `task_with_runs` holds the complete task with its runs. This part is the same on every node, so it is
-fetched from other nodes only if the local node has no record. The query parameter `asked=true` requests it.
+A record's field `task_with_runs` holds the complete task with its runs. This field is the same on every node, so it is
+fetched from other nodes only if the local node has no record. Other nodes include the field only if the query has
+`asked=true`.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ from raftchaos.report import render_reports
 from raftchaos.report.weak_spots import summarize_search
 
 LOGGER = logging.getLogger(__name__)
-_PAGE_HEADERS: Final = {  # The page declares the rest of its content security policy itself.
+_PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.
     "Content-Security-Policy": "frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-store",
@@ -78,19 +79,19 @@ async def page(context: Context, request: web.Request) -> web.StreamResponse:
 async def _build_report(context: Context, request: web.Request) -> TaskReport:
     read = await read_state(context, request)
     services = context.services
-    task = request.match_info["id"]
-    view = find_task(read.state, task, context.now_ms())
+    task_id = request.match_info["id"]
+    view = find_task(read.state, task_id, context.now_ms())
     if view.status not in FINAL_TASK_STATUSES:
         if request.query.get("soFar") == "true":
             return replace(await _build_interim_report(context, view), **read.envelope)
         raise Refused(
-            f"the task {task} is {view.status}; its report is available only after the task has ended",
-            hint=RunCommand("to wait for the task to end", f"raftchaos task watch {task}"),
+            f"the task {task_id} is {view.status}; its report is available only after the task has ended",
+            hint=RunCommand("to wait for the task to end", f"raftchaos task watch {task_id}"),
         )
-    local_record = await services.records.read(task)
+    local_record = await services.records.read(task_id)
     query = {"atLeast": str(services.applied_index), "asked": str(local_record is None).lower()}
-    peer_responses = await services.peers.query_all(f"report/{task}", query, {*read.state.nodes, *view.targets})
-    summary = decode_summary(read.state.finished_tasks[task])
+    peer_responses = await services.peers.query_all(f"report/{task_id}", query, {*read.state.nodes, *view.targets})
+    summary = decode_summary(read.state.finished_tasks[task_id])
     merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
     )
@@ -98,7 +99,10 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
-    """Return the report of a running task. It ends a little before now, so that all nodes have delivered their data."""
+    """Return the report of a running task.
+
+    The report omits the last few seconds, for which some nodes may not have delivered their data yet.
+    """
     services = context.services
     until_ms = context.now_ms() - int(SAMPLE_DELIVERY_SECONDS * 1000)
     local_record = await services.records.read_unfinished(view.id, until_ms)
@@ -114,7 +118,7 @@ async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, 
     """Return the anomalies that began during the task, or None if they could not be fetched."""
     if not task.started_ms:
         return ()
-    # Round down to a whole minute, in seconds.
+    # Convert to seconds, rounding down to a whole minute.
     since = task.started_ms // 60_000 * 60
     services = context.services
     try:
@@ -130,7 +134,11 @@ async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, 
 
 
 def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
-    """Merge the JSON responses of peers, given by node name. Skip a response that is invalid or names another node."""
+    """Decode and merge the anomalies that peers have reported.
+
+    `responses` maps each node's name to its JSON response. A response is skipped if it is invalid or claims to come
+    from a different node.
+    """
     by_node = {}
     for node, data in responses.items():
         try:
@@ -146,13 +154,13 @@ def anomalies_of_peers(responses: Mapping[str, bytes]) -> list[Anomaly]:
 async def task_record(context: Context, request: web.Request) -> web.StreamResponse:
     """Return this peer's record of a task. Peers use this to build reports."""
     read = await read_state(context, request)
-    task = request.match_info["id"]
+    task_id = request.match_info["id"]
     until_ms = int_parameter(request, "until", 0, minimum=0, maximum=MAX_INT64)
     records = context.services.records
     if until_ms:
-        record = await records.read_unfinished(task, until_ms)
+        record = await records.read_unfinished(task_id, until_ms)
     else:
-        record = await records.read(task) if task in read.state.finished_tasks else None
+        record = await records.read(task_id) if task_id in read.state.finished_tasks else None
     if record is not None and request.query.get("asked") != "true":
         record = replace(record, task_with_runs=None)
     body = b"" if record is None else await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), pack, record)
@@ -171,7 +179,7 @@ def merge_report(
     task_with_runs = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
     spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
     task = finished_task_view(summary, task_with_runs, now_ms)
-    # A run with `granted_ms` was allowed to start, and so may have injected faults.
+    # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
     return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)
 
@@ -179,7 +187,11 @@ def merge_report(
 def merge_interim_report(
     name: str, local_record: TaskRecord | None, peer_responses: FanoutResult, task: TaskView, until_ms: int
 ) -> TaskReport:
-    """Return the report of a running task up to `until_ms`."""
+    """Return the report of a running task up to `until_ms`.
+
+    Args:
+        name: The name of this node.
+    """
     records, missing_reasons = _decode_records(name, local_record, peer_responses)
     task_with_runs = local_record.task_with_runs if local_record is not None else None
     spans = (
@@ -187,13 +199,14 @@ def merge_interim_report(
         if task_with_runs is None
         else SpanGrid.for_task(task_with_runs.task, until_ms, MAX_LIVE_SECONDS)
     )
+    # `recovering_ms` is the time at which the last fault ended, or 0 until the service's recovery is being observed.
     return _assemble_report(task, task_with_runs, spans, task.recovering_ms, records, missing_reasons)
 
 
 def _decode_records(
     name: str, local_record: TaskRecord | None, peer_responses: FanoutResult
 ) -> tuple[list[TaskRecord], dict[str, str]]:
-    """Return the records of the nodes that have one, and for each other node the reason why it is missing."""
+    """Return the available records, and a dict that gives the reason for each missing record by node name."""
     records = [] if local_record is None else [local_record]
     missing_reasons = dict(peer_responses.unanswered)
     if local_record is None:
@@ -219,6 +232,7 @@ def _assemble_report(
     records: Sequence[TaskRecord],
     missing_reasons: Mapping[str, str],
 ) -> TaskReport:
+    """Build a report from the records of all nodes. The report's `sentence` is the task's verdict in words."""
     return TaskReport(
         task=task,
         sentence=explain_verdict(task),

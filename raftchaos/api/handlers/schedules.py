@@ -1,7 +1,8 @@
-"""Handlers for schedules, which start tasks automatically, and freezes, during which no task is accepted.
+"""Handlers for schedules and freezes.
 
-A *task* is an accepted experiment. A *firing* is one occasion on which a schedule was due. A response's *envelope*
-gives the Raft index of its data.
+A *task* is an accepted experiment. A *schedule* starts tasks automatically, and a *firing* is one occasion on which a
+schedule was due. A *freeze* is a period during which no new task is accepted. The *envelope* of a response is the
+metadata that gives the Raft index of the response's data.
 """
 
 from __future__ import annotations
@@ -85,8 +86,8 @@ async def trigger(context: Context, request: web.Request) -> web.StreamResponse:
     """Run the experiment of a schedule now."""
     body = await parse_body(request, TriggerBody)
     stored_schedule = _find_schedule(context.services.state.schedules, request)
-    task = validate_task_id(body.id) if body.id else f"{stored_schedule.name}-{secrets.token_hex(4)}"
-    return await submit_and_respond(context, task, stored_schedule.orchestration)
+    task_id = validate_task_id(body.id) if body.id else f"{stored_schedule.name}-{secrets.token_hex(4)}"
+    return await submit_and_respond(context, task_id, stored_schedule.orchestration)
 
 
 async def delete_schedule(context: Context, request: web.Request) -> web.StreamResponse:
@@ -117,9 +118,9 @@ async def create_freeze(context: Context, request: web.Request) -> web.StreamRes
 
 async def delete_freeze(context: Context, request: web.Request) -> web.StreamResponse:
     """Delete a freeze."""
-    name = request.match_info["id"]
-    await await_write(context, context.services.execute(DropFreeze(name)))
-    return json_response(RemovalAnswer(name, **context.envelope_after_write))
+    freeze_id = request.match_info["id"]
+    await await_write(context, context.services.execute(DropFreeze(freeze_id)))
+    return json_response(RemovalAnswer(freeze_id, **context.envelope_after_write))
 
 
 async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.StreamResponse:
@@ -163,14 +164,17 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
 
 
 def _task_outcome(state: ClusterState, task: str) -> str:
-    """Return a task's verdict, its status if it is unfinished, or "" if the state no longer has it."""
+    """Return the status of an unfinished task, the verdict of a finished task, or "" for an unknown task."""
     if task in state.tasks:
         return state.tasks[task].status
     return decode_summary(state.finished_tasks[task]).verdict if task in state.finished_tasks else ""
 
 
 def _upcoming_times(schedule: Schedule) -> Iterator[int]:
-    """Yield the next start times. A random schedule reveals only the first, so that the others stay a surprise."""
+    """Yield the next start times.
+
+    For a schedule with random intervals (`mean_seconds`), yield only the first, to keep the others unpredictable.
+    """
     due_ms = schedule.next_due_ms
     for _ in range(1 if schedule.timing.mean_seconds else _MAX_UPCOMING_TIMES):
         if not due_ms:
@@ -190,12 +194,15 @@ def _describe_timing(timing: ScheduleTiming) -> str:
 
 def _freeze_views(freezes_by_id: dict[str, Freeze], now_ms: int) -> tuple[FreezeView, ...]:
     """Return the freezes that have not ended, ordered by their start."""
-    periods = [period for period in freezes_by_id.values() if period.to_ms > now_ms]
-    periods.sort(key=lambda period: (period.from_ms, period.id))
-    return tuple(FreezeView(period.id, period.from_ms, period.to_ms, period.reason) for period in periods)
+    remaining_freezes = [freeze for freeze in freezes_by_id.values() if freeze.to_ms > now_ms]
+    remaining_freezes.sort(key=lambda freeze: (freeze.from_ms, freeze.id))
+    return tuple(FreezeView(freeze.id, freeze.from_ms, freeze.to_ms, freeze.reason) for freeze in remaining_freezes)
 
 
 def _format_duration(seconds: float) -> str:
-    """Format a duration between a minute and a year, in the largest unit that gives a number of at least 2."""
+    """Format a duration in the largest unit that gives a number of at least 2.
+
+    The duration must be between a minute and a year.
+    """
     unit_seconds, unit = next((length, name) for length, name in _TIME_UNITS if seconds >= 2 * length)
     return f"{seconds / unit_seconds:.3g} {unit}"

@@ -1,11 +1,12 @@
-"""The operations of toxiproxy's API on the node's proxies and their toxics.
+"""The operations of toxiproxy's API on a peer's proxies and their toxics.
 
 A *toxic* is toxiproxy's term for a fault on a proxy. A *client* is a program that uses toxiproxy's API, and the *peer*
-is the raftchaos process that serves it.
+is the raftchaos process that serves the API.
 
-A proxy that is created disabled is *unbound*: it exists only in this collection, and has no port. Enabling the proxy
-*binds* it. From then on it keeps its port even while disabled, so that it can always be enabled again. It becomes
-unbound again only if a client changes its addresses while disabling it, or gives its port to another proxy.
+A proxy that is created in the disabled state is *unbound*: it exists only in `ProxyCollection`, and has no port.
+Enabling the proxy *binds* it to a port. From then on it keeps its port even while disabled, so that it can always be
+enabled again. It becomes unbound again in only two cases: a client changes its addresses and leaves it disabled, or a
+client assigns its port to another proxy while it is disabled.
 
 Clients may use proxy names that raftchaos does not allow. `ProxyRecord.toxiproxy_name` holds the client's name for such
 a proxy, and `internal_proxy_name` returns the name that raftchaos uses.
@@ -58,7 +59,8 @@ class ProxyDefinition:
 class ProxyCollection:
     """All proxies of a peer, as toxiproxy's clients see them.
 
-    Changes are serialized by a lock. If the peer reverts a toxic's fault on its own, the toxic disappears.
+    Changes are serialized by a lock. The peer may revert a toxic's fault without a client's request, for example during
+    an emergency stop. The toxic then disappears from the collection.
     """
 
     def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
@@ -66,8 +68,10 @@ class ProxyCollection:
         self._faults = faults
         self._unbound: dict[str, ProxyDefinition] = {}
         self._bound_since_start: set[str] = set()  # Proxies that clients have bound since the peer started.
-        self._toxics: dict[str, dict[str, Toxic]] = {}  # By proxy and name, in order of creation.
-        # For each disabled proxy, the key of the injected faults that block its connections.
+        # By proxy name, then toxic name, in order of creation.
+        self._toxics: dict[str, dict[str, Toxic]] = {}
+        # `faults.inject` returns a key that identifies the injected faults. This dict maps each disabled proxy to the
+        # key of the faults that block its connections.
         self._disabling_fault_keys: dict[str, str] = {}
         self._last_toxic_order = 0
         self._lock = asyncio.Lock()
@@ -141,31 +145,33 @@ class ProxyCollection:
             return self.proxy(name)
 
     async def delete(self, name: str) -> None:
-        """Remove a proxy and its toxics. Raise NotFound if it is unknown, and Refused if the peer must keep it."""
+        """Remove a proxy and its toxics. Raise NotFound if it is unknown, and Refused if an experiment is using it."""
         async with self._lock:
             self._require_proxy(name)
             await self._remove(name)
 
     async def populate(self, body: Any, populated: list[Json]) -> None:
-        """Add a list of proxies, replacing those that have the same name but other addresses.
+        """Add a list of proxies. An existing proxy with the same name is replaced if its addresses differ.
 
         Args:
-            populated: Receives each proxy once it is in place, so that the caller can report a partial result.
+            populated: An output list. Each proxy is appended after it has been processed, so that the caller can report
+                a partial result after an error.
 
         Raises:
             UsageError: The body is invalid. Nothing has changed.
-            HostEnvironmentError: A proxy cannot listen at its address. The proxies before it remain.
+            HostEnvironmentError: A proxy cannot listen at its address. The proxies that precede it in the list are
+                kept.
         """
         if not isinstance(body, list) or len(body) > limits.MAX_PROXIES:
             raise bad_body(f"expected a list of at most {limits.MAX_PROXIES} proxies")
-        proxies = [
+        definitions = [
             _parse_proxy(object_fields(item, f"proxy {number}"), f" at proxy {number}")
             for number, item in enumerate(body, 1)
         ]
         async with self._lock:
             has_added_proxy = False
             try:
-                for definition in proxies:
+                for definition in definitions:
                     current = self._find(definition.name)
                     if current is None:
                         await self._add(definition, persist=False)
@@ -214,8 +220,8 @@ class ProxyCollection:
                 raise toxic_exists()
             toxic = with_attributes(toxic, body)
             injected_count = len(self._faults.active_keys())
-            unbound_count = sum(len(self._current_toxics(name)) for name in self._unbound)
-            if injected_count + unbound_count >= limits.MAX_TOXICS:
+            uninjected_count = sum(len(self._current_toxics(name)) for name in self._unbound)
+            if injected_count + uninjected_count >= limits.MAX_TOXICS:
                 raise Refused(f"this peer has {limits.MAX_TOXICS} toxics, which is the maximum")
             self._last_toxic_order += 1
             return await self._apply_toxic(proxy, replace(toxic, order=self._last_toxic_order))
@@ -253,8 +259,9 @@ class ProxyCollection:
     def _is_from_previous_run(self, name: str) -> bool:
         """Return whether a client created this proxy before the peer last started.
 
-        toxiproxy forgets its proxies when it exits, whereas a peer persists them. A test suite that creates its proxies
-        at every start must therefore be able to create such a proxy again.
+        toxiproxy forgets its proxies when it exits, whereas a peer persists them. Test suites rely on toxiproxy's
+        behavior and create the same proxies after every restart. Creating such a proxy again must therefore not be a
+        conflict.
         """
         record = self._proxies.proxy(internal_proxy_name(name))
         return record is not None and record.toxiproxy_name == name and name not in self._bound_since_start
@@ -299,10 +306,15 @@ class ProxyCollection:
         return toxic
 
     def _is_enabled(self, proxy: str) -> bool:
+        """Return whether a proxy is enabled, which is the case unless the faults that disable it are active."""
         return self._disabling_fault_keys.get(proxy) not in self._faults.active_keys()
 
     async def _apply_toxic(self, proxy: str, toxic: Toxic) -> Json:
-        """Store a toxic, and inject or update its fault unless the proxy is unbound."""
+        """Store a toxic, and inject or update its fault unless the proxy is unbound.
+
+        If the proxy decrypts TLS, a toxic with free text is refused. Such text could let an unauthenticated client
+        inspect or redirect the decrypted traffic.
+        """
         text_attributes = toxic.text_attributes()
         if text_attributes and any(
             record.sees_decrypted_traffic
@@ -328,21 +340,25 @@ class ProxyCollection:
         await self._define(definition, persist=persist)
 
     async def _define(self, definition: ProxyDefinition, *, persist: bool = True) -> None:
-        """Define a proxy that is not yet bound, and bind it if it is enabled. On failure the old definition stays."""
+        """Store the definition of a new or unbound proxy, and bind the proxy if it is enabled.
+
+        If this fails, any previous definition is kept.
+        """
         if not definition.enabled:
             self._unbound[definition.name] = definition
             return
-        name = internal_proxy_name(definition.name)
+        internal_name = internal_proxy_name(definition.name)
         addresses = (_listen_address(definition.listen), _upstream_address(definition.upstream))
+        # `called` is the client's name for the proxy, and `keep` says whether to write the proxy to disk now.
         await self._with_port_reclaimed(
-            definition, lambda: self._proxies.add(name, *addresses, called=definition.name, keep=persist)
+            definition, lambda: self._proxies.add(internal_name, *addresses, called=definition.name, keep=persist)
         )
         previous = self._unbound.pop(definition.name, None)
         try:
             for toxic in list(self._toxics.get(definition.name, {}).values()):
                 await self._apply_toxic(definition.name, toxic)
         except RaftchaosError:
-            await self._proxies.remove(name)
+            await self._proxies.remove(internal_name)
             if previous is not None:
                 self._unbound[definition.name] = previous
             raise
@@ -358,7 +374,7 @@ class ProxyCollection:
         await self._set_enabled(definition.name, True)
 
     async def _replace(self, definition: ProxyDefinition) -> None:
-        """Replace the proxy of the same name, and drop its toxics."""
+        """Replace the existing proxy that has the same name as `definition`, and drop that proxy's toxics."""
         if definition.enabled and definition.name not in self._unbound:
             await self._change_addresses(definition)
             await self._remove_toxics(definition.name)
@@ -374,7 +390,10 @@ class ProxyCollection:
         self._toxics.pop(name, None)
 
     async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
-        """Call `bind`. If that fails and a client's disabled proxy holds the port, unbind that proxy and retry."""
+        """Call `bind`. If it fails and a disabled proxy holds the port, unbind that proxy and retry.
+
+        A proxy is unbound in this way only if a client has bound it since the peer started.
+        """
         try:
             return await bind()
         except HostEnvironmentError:
@@ -418,7 +437,8 @@ class ProxyCollection:
         if current.name not in self._unbound:
             return await self._would_change_addresses(definition)
         same_addresses = (current.listen, current.upstream) == (definition.listen, definition.upstream)
-        # toxiproxy compares with the resolved address, so a host name always counts as a change.
+        # toxiproxy compares the requested listen address with the IP address that it has resolved. A host name never
+        # equals an IP address, so it always counts as a change.
         return not (same_addresses and _has_numeric_host(definition.listen))
 
     async def _set_enabled(self, proxy: str, enabled: bool) -> None:
@@ -433,9 +453,9 @@ class ProxyCollection:
 
 
 def _parse_proxy(fields: Json, location: str = "") -> ProxyDefinition:
-    for name in ("name", "upstream"):
-        if not string_field(fields, name):
-            raise missing_field(f"{name}{location}")
+    for field_name in ("name", "upstream"):
+        if not string_field(fields, field_name):
+            raise missing_field(f"{field_name}{location}")
     if not fields["name"].isprintable():
         raise bad_body(f"name{location} is {format_value(fields['name'])}, expected printable characters")
     return ProxyDefinition(
@@ -458,7 +478,7 @@ def _upstream_address(upstream: str) -> str:
 
 
 def _with_numeric_port(address: str) -> str:
-    """Replace a service name such as `redis` by its port number. An unknown name stays and is rejected later."""
+    """Replace a service name such as `redis` with its port number. An unknown name is kept, and is rejected later."""
     host, colon, port = address.rpartition(":")
     if colon and port[:1].isalpha():
         with contextlib.suppress(OSError, ValueError):

@@ -1,9 +1,9 @@
 """The error messages of toxiproxy's API, and the parsing of JSON bodies by toxiproxy's rules.
 
-The messages copy toxiproxy's wording, because its client libraries compare them. A *toxic* is toxiproxy's term for a
-fault, and its *stream* is the direction that it affects.
+The messages copy toxiproxy's wording, because toxiproxy's client libraries check for these exact strings. A *toxic* is
+toxiproxy's term for a fault, and a toxic's *stream* is the direction of traffic that it affects.
 
-toxiproxy accepts any name for a proxy, so `internal_proxy_name` maps such names to names that raftchaos accepts.
+toxiproxy accepts any name for a proxy, but raftchaos does not. `internal_proxy_name` converts a name to a valid one.
 """
 
 from __future__ import annotations
@@ -19,17 +19,20 @@ from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, UsageErro
 from raftchaos.model.schema.names import is_proxy_name
 
 Json = dict[str, Any]
-MAX_JSON_DEPTH = 16  # A list of proxies needs only three levels.
+MAX_JSON_DEPTH = 16  # This is generous: a list of proxies needs only three levels.
 _NAME_HASH_DIGITS = 12
 
 
 def internal_proxy_name(client_name: str) -> str:
-    """Return the name that raftchaos uses for a client's proxy: the client's name if valid, or else a derived one."""
+    """Return the name that raftchaos uses for the proxy that a client calls `client_name`.
+
+    A valid name is returned unchanged. An invalid name is sanitized, and a hash of the original is appended.
+    """
     if is_proxy_name(client_name):
         return client_name
     digest = hashlib.sha256(client_name.encode()).hexdigest()[:_NAME_HASH_DIGITS]
-    readable = re.sub(r"[^A-Za-z0-9_]+", "-", client_name).strip("-")[: limits.MAX_PROXY_NAME_LENGTH - 1 - len(digest)]
-    return f"{readable}-{digest}" if readable else digest
+    prefix = re.sub(r"[^A-Za-z0-9_]+", "-", client_name).strip("-")[: limits.MAX_PROXY_NAME_LENGTH - 1 - len(digest)]
+    return f"{prefix}-{digest}" if prefix else digest
 
 
 def listen_error_message(error: HostEnvironmentError) -> str:

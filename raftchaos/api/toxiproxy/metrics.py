@@ -34,7 +34,10 @@ _COUNTERS = (
 
 
 def render_metrics(proxies: Iterable[ProxyRecord]) -> str:
-    """Return the metrics of the proxies. There are no samples while the process that runs the proxies is down."""
+    """Return the metrics of the proxies in the Prometheus text format.
+
+    The proxies run in a separate process. While that process is down, `proxy.stats` is None and no samples are written.
+    """
     proxy_list = list(proxies)
     return "".join(line for counter in _COUNTERS for line in _family_lines(counter, proxy_list))
 

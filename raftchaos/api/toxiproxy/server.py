@@ -26,19 +26,19 @@ from raftchaos.http_server.server import HttpServer
 log = logging.getLogger(__name__)
 
 VERSION: Final = "2.12.0"
-"""The release of toxiproxy that this API implements. Clients adapt their requests to it."""
+"""The release of toxiproxy whose API this server implements. Clients adapt their requests to this version."""
 BROWSER_USER_AGENT_PREFIX: Final = "Mozilla/"
-"""The start of every browser's `User-Agent`.
+"""The prefix of every browser's `User-Agent` header.
 
-Browsers are rejected, because a web page must not control a service on its visitor's machine. A page that changes its
-`User-Agent` is still recognized by the `Origin` header.
+Requests from browsers are rejected, so that a web page cannot control a service on its visitor's machine. A request
+from a page that overrides `User-Agent` is still recognized, because it has an `Origin` header.
 """
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class ToxiproxyServer:
-    """The server of toxiproxy's API for one peer. It can be started and stopped only once."""
+    """The server for toxiproxy's API in one *peer* (raftchaos process). It can be started and stopped only once."""
 
     def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
         self._collection = ProxyCollection(proxies, faults)
@@ -97,12 +97,13 @@ class ToxiproxyServer:
         if request.headers.get("User-Agent", "").startswith(BROWSER_USER_AGENT_PREFIX) or "Origin" in request.headers:
             return web.Response(text="User agent not allowed\n", status=403)
         try:
-            # The Host header is checked only on loopback. On other addresses, the server cannot know all of its own
-            # names.
+            # Check the Host header, to prevent DNS rebinding, only if the request arrived on a loopback address. For
+            # other addresses, the server cannot know all the host names under which clients may reach it.
             local_address, *_ = request.get_extra_info("sockname", ("",))
             if is_loopback(local_address):
                 check_same_origin(request, self._hosts)
-            # There are no credentials, so every client counts as authenticated.
+            # When it must drop connections, the listener drops unauthenticated ones first. This API has no
+            # credentials, so mark every connection as authenticated.
             self._listener.mark_authenticated(request, "")
             return await handler(request)
         except RaftchaosError as error:
@@ -185,7 +186,7 @@ async def _read_json(request: web.Request) -> Any:
 
 
 def _json_response(data: Any, status: int = 200) -> web.Response:
-    # Omit spaces, because users' scripts grep for "enabled":true.
+    # Omit spaces, because users' scripts search the response for the exact text `"enabled":true`.
     text = json.dumps(data, separators=(",", ":"))
     return web.Response(body=text.encode(), status=status, content_type="application/json")
 

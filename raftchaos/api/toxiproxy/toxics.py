@@ -1,11 +1,11 @@
 """Parsing of toxiproxy's toxics, and their translation into equivalent faults.
 
-A *toxic* is toxiproxy's term for a fault on a proxy. Its *stream* is the direction that it affects, and its *toxicity*
-is the probability that it applies.
+A *toxic* is toxiproxy's term for a fault on a proxy. A toxic's *stream* is the direction that it affects, and its
+*toxicity* is the probability that it applies.
 
-The *standard* toxics have toxiproxy's attribute names and units. Every other proxy fault of raftchaos is available as
-an *extension* toxic, whose attributes are the fault's parameters. A test in any language can thus inject any of these
-faults with an existing toxiproxy client.
+The *standard* toxics are those that toxiproxy itself has, with the same attribute names and units. Every other proxy
+fault of raftchaos is available as an *extension* toxic, whose attributes are the fault's parameters. A test in any
+language can thus inject any of these faults with an existing toxiproxy client.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.schema.base import document_fields
 from raftchaos.model.schema.validator import parse_model_or_raise
 
-# The slicer rarely gets more data at once, so larger slices are pointless.
+# The slicer toxic splits data into slices. It rarely receives more bytes than this at once, so larger slices are
+# pointless.
 _MAX_SLICE_BYTES: Final = 64 * 1024
 _STREAMS: Final = ("upstream", "downstream")
 
@@ -50,14 +51,17 @@ STANDARD_ATTRIBUTES: Final[dict[str, tuple[str, ...]]] = {
 }
 """The attributes of each standard toxic. All are integers and default to 0.
 
-`rate` is in kilobytes (1000 bytes) per second, the slicer's `delay` in microseconds, and all other times in
+`rate` is in kilobytes (1000 bytes) per second. The slicer's `delay` is in microseconds, and all other times are in
 milliseconds.
 """
 
 EXTENSION_TYPES: Final = frozenset(PROXY_FAULTS) - STANDARD_ATTRIBUTES.keys()
 """The faults that toxiproxy lacks, such as `http_error`."""
 _EXCLUDED_PARAMETERS: Final = ("proxy", "calls", "pulse", "probability")
-"""The fault parameters that a toxic either does not support or expresses in another way."""
+"""The fault parameters that clients cannot set as attributes of a toxic.
+
+The request's path selects the proxy, and the toxicity sets `probability`. Toxics do not support `calls` or `pulse`.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +76,7 @@ class Toxic:
     order: int = 0
     """The position of the toxic among all toxics, in order of creation. An update does not change it."""
     key: str = ""
-    """The key of the toxic's injected fault, or "" before it is injected."""
+    """The key that identifies the toxic's fault after it has been injected, or "" until then."""
 
     def view(self) -> Json:
         """Return the toxic in toxiproxy's JSON format."""
@@ -82,8 +86,8 @@ class Toxic:
     def text_attributes(self) -> list[str]:
         """Return the names of the attributes that contain free text.
 
-        Free text is a security concern: a pattern can reveal what clients send, and a header can redirect their
-        requests. Numbers and enumerated values can do neither.
+        Free text is a security risk. A pattern that matches requests can reveal their contents, and an injected HTTP
+        header can redirect requests. Numbers and enumerated values can do neither.
         """
         if self.type not in EXTENSION_TYPES:
             return []
@@ -113,7 +117,10 @@ class Toxic:
 
 
 def _is_numeric(value: Any) -> bool:
-    """Return whether a value is a number, a list of numbers, or headers with numeric values such as `Retry-After`."""
+    """Return whether a value is a number, a list of numbers, or a mapping of HTTP headers to numeric values.
+
+    An example of such a header is `Retry-After`.
+    """
     if isinstance(value, Mapping):
         return all(str(header_value).isdecimal() for header_value in value.values())
     elements = value if isinstance(value, list) else [value]
@@ -121,7 +128,10 @@ def _is_numeric(value: Any) -> bool:
 
 
 def parse_toxic(body: Any) -> Toxic:
-    """Parse a toxic's name, type and stream, leaving the rest to `with_attributes`. Raise UsageError if invalid."""
+    """Parse a toxic's name, type and stream. Raise UsageError if any of them is invalid.
+
+    The result has the default attributes and toxicity. Call `with_attributes` to apply those in the body.
+    """
     fields = object_fields(body)
     toxic_type = string_field(fields, "type")
     stream = string_field(fields, "stream", "downstream")
@@ -138,7 +148,10 @@ def parse_toxic(body: Any) -> Toxic:
 
 
 def with_attributes(toxic: Toxic, body: Any) -> Toxic:
-    """Return the toxic, updated with the attributes and toxicity in a body. Raise UsageError if they are invalid."""
+    """Return a copy of the toxic with the attributes and toxicity from a request body.
+
+    Raise UsageError if those values are invalid.
+    """
     fields = object_fields(body)
     toxicity = fields.get("toxicity", toxic.toxicity)
     if isinstance(toxicity, bool) or not isinstance(toxicity, int | float) or not 0 <= toxicity <= 1:
@@ -174,7 +187,7 @@ def _integer_attribute(name: str, value: Any) -> int:
 
 
 Translation = tuple[str, dict[str, Any]]
-"""A fault's type and its parameters, apart from those that all proxy faults share."""
+"""A fault's type and its type-specific parameters. `Toxic.faults` adds the parameters common to all proxy faults."""
 
 
 def _clamp_ms(milliseconds: float) -> float:
@@ -218,4 +231,4 @@ DISABLING_FAULTS: Final = (
     RequestedFault("connection_refused", {"closeImmediately": True}),
     RequestedFault("blackhole", {"closeAfterMs": 0.001, "direction": "both"}),
 )
-"""The faults of a disabled proxy: new connections are refused, and open ones are closed at once."""
+"""The faults that disable a proxy: they refuse new connections and close the open ones at once."""
