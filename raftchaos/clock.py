@@ -16,7 +16,7 @@ class Clock(Protocol):
     """A monotonic clock and a wall clock."""
 
     def boot(self) -> float:
-        """Return the seconds since boot, including suspensions. Values are comparable only on one machine."""
+        """Return the seconds since boot, including time spent suspended. Values are comparable only on one machine."""
 
     def wall(self) -> float:
         """Return the seconds since the Unix epoch. This clock may jump."""

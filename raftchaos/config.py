@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from raftchaos.model.schema.violations import Violation
 
 _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "tls", "cluster"
-# Certificates are renewed after half of their lifetime, so they survive three days of cluster downtime.
+# A certificate is renewed halfway through its lifetime, so it stays valid through three days of cluster downtime.
 _DEFAULT_CERTIFICATE_SECONDS: Final = 7 * 24 * 3600.0
-# The lifetime is capped because clients accept a removed node's certificate until it expires.
+# The lifetime is capped because clients accept a removed peer's certificate until it expires.
 _MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
@@ -66,11 +66,13 @@ class PeerSettings:
     advertise: str | None = None
     """The host at which other peers reach this one. The default is the host of `listen`."""
     label: dict[str, str] = field(default_factory=dict)
+    """The peer's labels, such as `{"zone": "eu-1"}`. The name is singular to match the `--label` flag."""
     environment: str = ""
     """If set, the peer accepts only experiments that name this environment."""
     join: str | None = None
-    """The API address of a peer whose cluster this peer joins."""
+    """The API address of an existing peer. This peer joins that peer's cluster."""
     insecure: bool = False
+    """Whether to run without TLS and authentication."""
     proxies: tuple[tuple[str, ...], ...] = ()
     """One tuple for each proxy: its name, listen address and upstream, then the values of `_OPTIONAL_PROXY_KEYS`.
 
@@ -80,7 +82,7 @@ class PeerSettings:
     observer: bool = False
     """Whether a new peer joins as an observer, which receives the log but does not vote."""
     token_file: Path | None = None
-    """The file that holds the join token, unless the token is in the environment."""
+    """The file that holds the token for joining a cluster. It is not needed if `RAFTCHAOS_JOIN_TOKEN` is set."""
     tls_cert: Path | None = None
     """A user-supplied certificate, which requires `tls_key` and `tls_ca`. If set, the cluster creates no CA."""
     tls_key: Path | None = None
@@ -90,7 +92,7 @@ class PeerSettings:
     metrics_allow: tuple[str, ...] = ()
     """The networks (in CIDR notation) from which /metrics can be read without a token."""
     toxiproxy_listen: str | None = None
-    """The address of the toxiproxy-compatible API, or None to disable it."""
+    """The address of the API that emulates Toxiproxy, or None to disable that API."""
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
@@ -103,7 +105,7 @@ class PeerSettings:
 
     @property
     def own_ports(self) -> frozenset[int]:
-        """The peer's own listening ports, to which it never connects on behalf of an API caller."""
+        """The ports on which the peer listens. It never connects to these ports on behalf of an API caller."""
         addresses = (self.listen, self.raft_listen, self.toxiproxy_listen)
         return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
@@ -126,7 +128,7 @@ def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = N
     values = {key: value for key, value in entries if value not in (None, "", (), [])}
     name = values.setdefault("name", default_name())
     check_name(name, "--name")
-    # Compute the default only when needed, because it fails for a user without a home directory.
+    # Compute the default directory only when needed, because doing so fails for a user without a home directory.
     if "data-dir" not in values:
         values["data-dir"] = default_data_dir(name)
     converters: dict[str, Callable[[Any], object]] = {
@@ -195,6 +197,7 @@ def _parse_proxies(proxies: list[dict[str, str]]) -> tuple[tuple[str, ...], ...]
 
 
 def _check_identity(settings: PeerSettings) -> None:
+    """Check the settings for TLS certificates and for unauthenticated access to /metrics."""
     tls_files = (settings.tls_cert, settings.tls_key, settings.tls_ca)
     if any(tls_files) and not all(tls_files):
         raise UsageError("--tls-cert, --tls-key and --tls-ca must be given together")
@@ -217,7 +220,7 @@ def default_name() -> str:
 
 
 def sanitize_name(text: str) -> str:
-    """Reduce a text to a valid name. The result may be empty."""
+    """Turn arbitrary text into a valid peer name, or into an empty string if it has no ASCII letters or digits."""
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
 
 
@@ -246,12 +249,12 @@ def find_local_data_dir() -> Path:
     if len(data_dirs) == 1:
         return data_dirs[0]
     if data_dirs:
-        actual = "the peers " + ", ".join(path.name for path in data_dirs)
+        found_description = "the peers " + ", ".join(path.name for path in data_dirs)
         hint = f"give the peer's folder, such as --data-dir {data_dirs[0]}"
     else:
-        actual = "no peer"
+        found_description = "no peer"
         hint = "give the peer's folder with --data-dir"
-    raise UsageError(f"found {actual} in {default_dir.parent}, expected one", hint=hint)
+    raise UsageError(f"found {found_description} in {default_dir.parent}, expected one", hint=hint)
 
 
 def read_config(path: Path) -> dict[str, Any]:
@@ -284,7 +287,7 @@ def read_config(path: Path) -> dict[str, Any]:
 
 
 def _raise_config_problems(problems: Problems) -> None:
-    """Raise InvalidDocument if there are problems, replacing its default hint, which is about experiments."""
+    """Raise InvalidDocument if there are problems. The hint refers to peer settings instead of experiments."""
     try:
         problems.raise_if_any()
     except InvalidDocument as error:
@@ -338,7 +341,7 @@ def _check_proxies(value: object, origin: Origin, problems: Problems) -> None:
             problems.add(origin, (*proxy_path, key), "an unknown field", UnknownField(known_keys), word=key)
         for key in (*required_keys, *(proxy.keys() & set(_OPTIONAL_PROXY_KEYS))):
             text = proxy.get(key)
-            # Of the optional strings, only a nonempty `cluster` has a format to check.
+            # Optional values may be any string, except that a nonempty `cluster` must be a port range.
             is_free_text = key in _OPTIONAL_PROXY_KEYS and not (key == "cluster" and text)
             if isinstance(text, str) and is_free_text:
                 continue
@@ -402,7 +405,7 @@ def check_name(name: str, flag: str) -> None:
 
 
 def join_command(token: str, address: str) -> str:
-    """Return the shell command that starts a new peer and joins it through this API address."""
+    """Return the shell command that starts a new peer and makes it join the cluster of the peer at `address`."""
     command = f"RAFTCHAOS_JOIN_TOKEN={token} raftchaos peer --join {address}"
     if is_loopback(parse_address(address, what="the address of a peer")[0]):
         return command

@@ -21,16 +21,17 @@ from raftchaos.model.schema.names import is_name
 Json = dict[str, Any]
 A = TypeVar("A", bound=ApiResponse)
 
-READ_TIMEOUT_SECONDS = 2.5  # Per peer. Even a linearizable read takes at most two seconds.
+READ_TIMEOUT_SECONDS = 2.5
+"""The timeout of a GET request to one peer. Even a linearizable read takes at most two seconds."""
 
 
 def path_segment(name: str) -> str:
-    """Escape a name for use as one segment of a URL path. An empty name becomes "-", so that the segment remains."""
+    """Escape a name for use as one segment of a URL path. An empty name becomes "-", so no segment is ever empty."""
     return quote(name, safe="") or "-"
 
 
 def random_id(name: object) -> str:
-    """Return `NAME-XXXXXXXX` with 32 random bits. An invalid name is replaced by "task"."""
+    """Return `name` followed by a hyphen and eight random hex digits. An invalid name is replaced by "task"."""
     prefix = name if isinstance(name, str) and is_name(name) else "task"
     return f"{prefix}-{os.urandom(4).hex()}"
 
@@ -43,7 +44,7 @@ def _encode_body(body: ApiRequestBody | None) -> bytes | None:
 
 
 class ClientBase:
-    """Typed requests to paths below the API's prefix."""
+    """Sends requests and decodes their responses. Paths are relative to the API's `PREFIX`."""
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
@@ -62,7 +63,8 @@ class ClientBase:
 
         Args:
             params: The query parameters. Empty ones are omitted.
-            strong: Whether to read linearizably.
+            peer: The only peer to try. By default, the request fails over between all peers.
+            strong: Whether the read must be linearizable.
             fresh: Whether the response must be at least as recent as every earlier response (monotonic reads).
         """
         query = {key: value for key, value in (params or {}).items() if value}
@@ -83,7 +85,7 @@ class ClientBase:
         peer: str | None = None,
         attempt_timeout: float | None = None,
     ) -> A:
-        """Send a POST request and return the decoded response. Each peer gets `attempt_timeout` seconds."""
+        """Send a POST request and return the decoded response. `attempt_timeout` is the timeout for each peer."""
         response: A = await self._write(
             ApiRequest("POST", PREFIX + path, body=_encode_body(body), response_type=response_type),
             peer,
@@ -102,7 +104,8 @@ class ClientBase:
 
     async def _write(self, request: ApiRequest, peer: str | None, attempt_timeout: float | None) -> Any:
         if attempt_timeout and peer is None and len(self._transport.peers) > 1:
-            # Find a responsive peer with a quick request first. A frozen peer would use up the long timeout.
+            # An explicit `attempt_timeout` is long, and a frozen peer would waste all of it. So send a quick request
+            # first: the transport then prefers the peer that responded.
             await self._get("/status", ClusterStatus)
         timeout = max(self._transport.timeout, attempt_timeout or 0.0)
         return await self._transport.call(

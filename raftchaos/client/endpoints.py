@@ -26,11 +26,12 @@ _LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
 class NotSentError(RaftchaosError):
     """The request did not reach a peer, so it certainly had no effect."""
 
+    # The error is reported with the same code as `Unreachable`.
     spec = Unreachable.spec
 
 
 class Credentials(Struct, frozen=True):
-    """The identity of the caller, and the identity of the cluster to connect to. Secrets go only to that cluster."""
+    """The caller's proof of identity, and the cluster that it trusts. The token is sent only to that cluster."""
 
     token: str = ""
     fingerprint: str = ""
@@ -42,7 +43,7 @@ class Credentials(Struct, frozen=True):
     context: ssl.SSLContext | None = None
     """A complete TLS context that replaces the settings above. Peers use it to call each other."""
     socket: Path | None = None
-    """If set, connect only through this Unix socket. Only the user who runs the peer can do so."""
+    """If set, connect only through this Unix socket, which is accessible only to the user who runs the peer."""
     insecure: bool = False
     """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
 
@@ -99,9 +100,9 @@ class EndpointResolver:
             is_local = is_loopback(host)
             # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.
             local_peers = local_peer_addresses() if is_local else []
-            nearest = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
-            suggestion = f"your peer is at {nearest}" if nearest else None
-            details = {"meant": nearest} if nearest else {}  # The address that the user probably meant.
+            nearest_peer = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
+            suggestion = f"your peer is at {nearest_peer}" if nearest_peer else None
+            details = {"meant": nearest_peer} if nearest_peer else {}  # The address that the user probably meant.
             if is_local and not await _is_listening(address):
                 raise NotSentError(f"{address}: no peer is running there", hint=suggestion, details=details)
             raise NotSentError(

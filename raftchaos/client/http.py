@@ -1,8 +1,8 @@
-"""Pooled connections for the typed client: an asyncio interface to the blocking HTTP client.
+"""An asyncio interface to the blocking HTTP client, with a connection pool.
 
-Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The typed client therefore
-runs `raftchaos.blocking_http` in threads. This module never resends a request. A *peer* is the raftchaos process at the
-other end of a connection.
+Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The API client therefore runs
+`raftchaos.blocking_http` in threads instead. This module never resends a request. A *peer* is the raftchaos process at
+the other end of a connection.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ T = TypeVar("T")
 NOT_A_PEER_HINT: Final = "is this the API address of a raftchaos peer?"
 # The delay before the next address of a host name is tried in parallel (RFC 8305).
 _HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
-_MAX_IDLE_SECONDS: Final = 15.0  # A peer may be about to close a connection that has been idle for longer.
+# Connections that are idle for longer are not reused, because the peer may be about to close them.
+_MAX_IDLE_SECONDS: Final = 15.0
 
 
 class ConnectError(Exception):
@@ -72,7 +73,7 @@ class PeerConnection:
         loop = asyncio.get_running_loop()
         if endpoint.unix_socket is not None:
             sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-            self._http.sock = sock  # From here on, `close` releases it.
+            self._http.sock = sock  # From here on, `close` closes the socket.
             await loop.sock_connect(sock, str(endpoint.unix_socket))
         else:
             from aiohappyeyeballs import start_connection  # Imported late: most commands use the Unix socket.
@@ -134,7 +135,7 @@ class PeerConnection:
         if self._interrupt_socket is not None:
             with self._interrupt_socket, suppress(OSError):  # The peer may have reset the connection already.
                 self._interrupt_socket.shutdown(socket.SHUT_RDWR)
-        with self._http_lock:  # The shutdown has woken the thread, which releases the lock without blocking again.
+        with self._http_lock:  # After the shutdown, the thread's call returns promptly and frees the lock.
             self._http.close()
 
     async def _run_in_thread(self, function: Callable[..., T], *arguments: Any) -> T:
@@ -153,7 +154,11 @@ class ConnectionPool:
 
     @asynccontextmanager
     async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[PeerConnection]:
-        """Lend a connection for one request, opening one within `timeout` seconds if needed. May raise ConnectError."""
+        """Provide a connection for one request. If none is idle, open one within `timeout` seconds.
+
+        Raises:
+            ConnectError: A new connection could not be established.
+        """
         connection = self._take_idle(endpoint) or await PeerConnection.open(endpoint, timeout)
         try:
             yield connection

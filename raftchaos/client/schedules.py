@@ -1,6 +1,7 @@
-"""The client's methods for schedules, which start tasks automatically, and freezes, which block new tasks.
+"""The client's methods for schedules and freezes.
 
-A *task* is an experiment that the cluster has accepted.
+A *task* is an experiment that the cluster has accepted. A *schedule* starts tasks automatically, and a *freeze* is a
+period in which no new tasks may start.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftchaos.model.state.impersonation import Impersonation
 
 
 class ScheduleCalls(ClientBase):
-    """The methods of `Client` for schedules and freezes. An unknown name raises NotFound."""
+    """The methods of `Client` for schedules and freezes. They raise NotFound for an unknown schedule or freeze."""
 
     async def save_schedule(
         self,
@@ -25,7 +26,13 @@ class ScheduleCalls(ClientBase):
         scenarios: Sequence[Mapping[str, Any]] = (),
         mandate: Impersonation | None = None,
     ) -> ScheduleView:
-        """Create or replace the schedule of a `ChaosOrchestration` document. The arguments are those of `submit`."""
+        """Create or replace the schedule that a document defines.
+
+        Args:
+            document: A parsed `ChaosOrchestration` document, which describes an experiment.
+            scenarios: The parsed `ChaosScenario` documents that `document` refers to.
+            mandate: The user on whose behalf the caller saves the schedule.
+        """
         return await self._post("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
@@ -33,7 +40,7 @@ class ScheduleCalls(ClientBase):
         return (await self._get("/schedules", Schedules, fresh=True)).schedules
 
     async def schedule(self, name: str, *, strong: bool = False) -> ScheduleView:
-        """Return a schedule with its upcoming and recent start times."""
+        """Return a schedule with its upcoming and recent start times. If `strong` is true, the read is linearizable."""
         return await self._get(f"/schedules/{path_segment(name)}", ScheduleView, strong=strong, fresh=True)
 
     async def suspend_schedule(self, name: str) -> ScheduleView:

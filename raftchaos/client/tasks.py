@@ -1,7 +1,8 @@
-"""The client's methods that submit, control and wait for tasks, and that stream the cluster's events.
+"""The client's methods for submitting, controlling and waiting for tasks, and for streaming the cluster's events.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that
-searches for weak spots. A *peer* is one of the raftchaos processes that form the cluster.
+A *peer*, also called a *node*, is one of the raftchaos processes that form the cluster. A *task* is an accepted
+experiment, and a *run* is one step of a task on one node. An *exploration* is a task that searches for combinations of
+faults that break a service.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
 POLL_INTERVAL_SECONDS = 3.0
-"""A task is polled after this time without events, because the peer that streams them may be frozen."""
+"""The time without events after which `wait` polls the task, in case the peer that streams the events is frozen."""
 
 
 class TaskCalls(ClientBase):
@@ -62,21 +63,23 @@ class TaskCalls(ClientBase):
             Conflict: The id belongs to a task with a different document.
             OutcomeUnknown: The task may have been accepted. The error's details contain its id.
         """
-        task = task_id or new_task_id(document)
+        submitted_id = task_id or new_task_id(document)
         try:
-            return await self._post("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, task))
+            return await self._post("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, submitted_id))
         except OutcomeUnknown as error:
-            hint = InspectWith(f"raftchaos task show {task}", "whether it was accepted")
-            raise OutcomeUnknown(error.message, hint=hint, details={"task": task}) from error
+            hint = InspectWith(f"raftchaos task show {submitted_id}", "whether it was accepted")
+            raise OutcomeUnknown(error.message, hint=hint, details={"task": submitted_id}) from error
 
     async def rerun(self, task: str, *, new_seed: bool = False, task_id: str | None = None) -> TaskView:
         """Run the experiment of a task again, and return the new task.
 
         Args:
+            task: The id of the earlier task.
             new_seed: Whether to make new random choices instead of repeating the earlier ones.
+            task_id: The id of the new task. By default, one is generated.
 
         Raises:
-            Refused: No node has the complete experiment any longer.
+            Refused: The complete experiment is no longer stored on any node.
         """
         experiment_name, _, _ = task.rpartition("-")  # A generated id is the experiment's name plus a random suffix.
         body = RerunBody("new" if new_seed else "same", task_id or random_id(experiment_name or task))
@@ -89,14 +92,17 @@ class TaskCalls(ClientBase):
         return await self._post("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
-        """Return a page of tasks: unfinished ones first, then the newest.
+        """Return a page of tasks. Unfinished tasks come first, followed by the others from newest to oldest.
 
         To get the next page, pass the result's `next` field as `after`.
         """
         return await self._get("/tasks", Tasks, {"limit": str(limit), "after": after}, fresh=True)
 
     async def task(self, task: str, *, strong: bool = False) -> TaskView:
-        """Return a task with its steps and runs. Raise NotFound for an unknown id."""
+        """Return a task with its steps and runs. Raise NotFound for an unknown id.
+
+        If `strong` is true, the read is linearizable.
+        """
         return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
     async def report(self, task: str, *, so_far: bool = False) -> TaskReport:
@@ -121,7 +127,7 @@ class TaskCalls(ClientBase):
         return await self._post(f"/tasks/{path_segment(task)}/cancel", TaskView, CancelBody(reason))
 
     async def pause(self, task: str) -> TaskView:
-        """Pause a task and revert its faults until it is resumed. Return the task."""
+        """Pause a task, and return it. Its faults are reverted and stay inactive until the task is resumed."""
         return await self._post(f"/tasks/{path_segment(task)}/pause", TaskView)
 
     async def resume_task(self, task: str) -> TaskView:
@@ -163,10 +169,10 @@ class TaskCalls(ClientBase):
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished exploration with all its findings. They are taken from the task's report.
+        """Return a finished exploration with all its findings, which are taken from the task's report.
 
-        The stored summary of a task may omit findings; `task.shed` then lists what is missing. The task is returned
-        unchanged if it is not an exploration, or if its report is unavailable.
+        The stored summary of a task may omit findings to limit its size. `task.shed` lists the omitted details. The
+        task is returned unchanged if it is not an exploration, if nothing was omitted, or if its report is unavailable.
         """
         if task.exploration is None or not task.shed:
             return task
@@ -182,9 +188,12 @@ class TaskCalls(ClientBase):
                 changed.set()
 
     async def watch(self, task: str, *, after: str | None = None) -> AsyncGenerator[Json, None]:
-        """Yield the events of a task until it has ended, starting now or after the event id or Raft index `after`.
+        """Yield the events of a task until it has ended.
 
-        An event of type `gap` means that some events were lost. The method `task` then gives the current state.
+        An event of type `gap` means that some events were lost. Call `self.task()` to get the current state.
+
+        Args:
+            after: The event id or Raft index after which to start. By default, only future events are yielded.
         """
         view = await self._task_with_retries(task)
         if after is None:
@@ -195,7 +204,8 @@ class TaskCalls(ClientBase):
             return
         async with aclosing(self.events(task=task, after=after)) as events:
             while True:
-                # A finished task may have ended before `after`, in which case no further event arrives.
+                # If the task has already ended, its last event may precede `after`. No event would arrive then, so the
+                # wait needs a timeout.
                 try:
                     async with asyncio.timeout(FINAL_EVENTS_TIMEOUT_SECONDS if has_ended else None):
                         event = await anext(events)
@@ -210,8 +220,10 @@ class TaskCalls(ClientBase):
     async def events(self, *, task: str | None = None, after: str | None = None) -> AsyncGenerator[Json, None]:
         """Yield the events of the cluster, or of one task, indefinitely.
 
-        If the stream breaks, it resumes at another peer. Raise Unreachable if no peer responds within the client's
-        timeout.
+        If the stream breaks, it resumes at another peer.
+
+        Raises:
+            Unreachable: No peer responded within the client's timeout.
         """
         async with aclosing(self.messages(task=task, after=after)) as messages:
             async for message in messages:

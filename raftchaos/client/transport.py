@@ -38,9 +38,9 @@ from raftchaos.model.api.base import ApiResponse
 from raftchaos.model.sse import Decoder, ServerSentEvent
 
 PREFIX = "/api/v1"
-ATTEMPT_TIMEOUT_SECONDS = 5.0  # Longer than a peer needs to report a missing quorum.
+ATTEMPT_TIMEOUT_SECONDS = 5.0  # This is longer than a peer needs to report that it has no quorum.
 CONNECT_TIMEOUT_SECONDS = 2.0
-RETRY_DELAY_SECONDS = 0.2  # Between two rounds over all peers.
+RETRY_DELAY_SECONDS = 0.2  # The pause after all peers have failed, before they are tried again.
 STREAM_IDLE_TIMEOUT_SECONDS = limits.SSE_HEARTBEAT_INTERVAL * 2.5  # A stream that misses two heartbeats is broken.
 MAX_RESPONSE_BYTES = 16 * 1024 * 1024
 _MIN_ATTEMPT_SECONDS = 0.1  # Every attempt gets at least this long, even after the deadline.
@@ -49,6 +49,7 @@ _MIN_ATTEMPT_SECONDS = 0.1  # Every attempt gets at least this long, even after 
 class ResponseLostError(RaftchaosError):
     """The request may have reached the peer, but no usable response came back."""
 
+    # The error is reported with the same code as `OutcomeUnknown`.
     spec = OutcomeUnknown.spec
 
 
@@ -61,7 +62,7 @@ class ApiRequest(Struct, frozen=True):
     params: Mapping[str, str] = field(default_factory=dict)
     body: bytes | None = None
     response_type: Any = dict[str, Any]
-    """The type of the response body, if that is JSON."""
+    """The type into which a JSON response body is decoded."""
     text: bool = False
     """Whether to return the response body as text instead of decoding it as JSON."""
     raw: bool = False
@@ -85,7 +86,7 @@ class RelayedResponse(Struct, frozen=True):
 
 
 class Transport:
-    """Sends requests to the peers of one cluster, with failover and retries where they are safe."""
+    """Sends requests to the peers of one cluster. It fails over and retries only when that is safe."""
 
     def __init__(self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None) -> None:
         address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
@@ -130,9 +131,9 @@ class Transport:
     ) -> Any:
         """Send a request to each peer in turn until one gives a definite response, and return that response.
 
-        Any indefinite failure moves the call on to the next peer. If all peers fail, the call starts another round
-        only if some response was lost, some peer was busy, or some outcome was unknown. Failed connections and a
-        missing quorum alone are not retried.
+        After any other outcome, the next peer is tried. If all peers fail, they are all tried again, but only if a
+        response was lost, a peer was busy, or a peer reported an unknown outcome. If the only failures were connection
+        errors and missing quorums, the call gives up.
 
         Args:
             peer: The only peer to try.
@@ -161,7 +162,7 @@ class Transport:
                     continue
                 except NotFound:
                     if request.method == "DELETE" and may_have_applied:
-                        return None  # An earlier attempt has deleted it.
+                        return None  # An earlier attempt has already deleted the resource.
                     raise
                 self._preferred_index = peer_index
                 return response
@@ -177,7 +178,10 @@ class Transport:
         return await self._attempt(parse_peers(peer)[0], request, timeout)
 
     def _candidates(self, peer: str | None) -> list[tuple[int, str]]:
-        """Return the addresses to try, in order, each with the new `_preferred_index` in case it responds."""
+        """Return the peers to try, in order, as (index, address) pairs.
+
+        The index becomes `_preferred_index` if that peer responds. An explicit `peer` leaves the preference unchanged.
+        """
         if peer is not None:
             return [(self._preferred_index, parse_peers(peer)[0])]
         indexes = [(self._preferred_index + step) % len(self.peers) for step in range(len(self.peers))]
@@ -197,7 +201,7 @@ class Transport:
                 status = await connection.send_request(request.method, target, headers, request.body or b"")
                 headers = connection.headers
                 data = await connection.read(request.max_bytes)
-        if status >= 300:  # A peer never redirects.
+        if status >= 300:  # Peers never redirect, so a 3xx status is an error too.
             raise _error_from_response(address, status, data)
         if request.relayed:
             return RelayedResponse(status, headers, data)
@@ -284,6 +288,7 @@ def _decode_json(address: str, data: bytes, request: ApiRequest) -> Any:
     try:
         return msgspec.json.decode(data, type=request.response_type)
     except msgspec.DecodeError as error:
+        # A GET request has no effect, so it is safe to treat it as not sent.
         error_type = NotSentError if request.method == "GET" else ResponseLostError
         is_valid_json = isinstance(error, msgspec.ValidationError)
         problem = f"with data that this release does not understand ({error})" if is_valid_json else "not with JSON"

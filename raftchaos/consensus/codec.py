@@ -1,7 +1,7 @@
 """Serialization of Raft messages and log entries with msgpack.
 
-The Raft library PySyncObj would use pickle, which lets the sender of a message run code in the receiver. This module
-replaces the library's `pickle` module, and provides the two functions that the library calls.
+By default, the Raft library PySyncObj uses pickle, which lets the sender of a message run code in the receiver. This
+module is installed in place of the library's `pickle` module, so it provides `dumps` and `loads`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ def dumps(value: object) -> bytes:
     """Return the value as msgpack.
 
     Raises:
-        TypeError: The value contains something other than plain data and nodes.
+        TypeError: The value contains something other than plain data and PySyncObj `Node` objects.
     """
     return bytes(_PACKER.pack(value))
 

@@ -20,7 +20,7 @@ from raftchaos.errors import Conflict, NoQuorum, NotFound, OutcomeUnknown, Refus
 from raftchaos.hints import RunCommand
 
 _REMOVAL_REQUEST_INTERVAL: Final = 0.1
-"""Seconds between a peer's requests to leave. The leader does not answer such requests, so they are repeated."""
+"""The seconds between a peer's requests to leave the cluster. It repeats the request because no reply is sent."""
 
 
 class MembershipChanges:
@@ -29,6 +29,12 @@ class MembershipChanges:
     def __init__(
         self, node: RaftNode, waiters: Waiters, *, no_quorum: Callable[[str], NoQuorum], is_removed: Callable[[], bool]
     ) -> None:
+        """Create the object that makes the changes for `node`.
+
+        Args:
+            no_quorum: Builds the error for a missing quorum, given a sentence that says what was not done.
+            is_removed: Returns whether this peer was removed, according to its log or to the other voters.
+        """
         self._node = node
         self._state = node.state
         self._waiters = waiters
@@ -48,7 +54,7 @@ class MembershipChanges:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
 
     async def _wait_as_leader(self, term: int, condition: Callable[[], bool]) -> None:
-        """Wait until the condition holds. Raise `Conflict` if this peer stops leading in `term` first."""
+        """Wait until the condition holds. Raise `Conflict` if this peer is no longer the leader of `term`."""
         state = self._state
         while state.leads_in(term) and not condition():
             await self._waiters.until(lambda: not state.leads_in(term) or condition())
@@ -85,6 +91,7 @@ class MembershipChanges:
         """Let a new member catch up as a learner, then append the change and wait until it is applied."""
         name = change.name
         self._check_can_begin()
+        # Raise an error if the address is malformed.
         parse_address(change.address)
         if existing_address is not None:
             if existing_address != change.address:
@@ -92,17 +99,17 @@ class MembershipChanges:
             return
         node = self._node
         term = self._state.term
-        index = None
+        entry_index = None
         self._in_progress = True
         node.membership.add_learner(name, change.address)
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_as_leader(term, lambda: self._has_caught_up(name))
                 await self._wait_as_leader(term, lambda: node.leader.can_change_members)
-                index = node.leader.change_members(change)
-                await self._wait_until_applied(term, index)
+                entry_index = node.leader.change_members(change)
+                await self._wait_until_applied(term, entry_index)
         except TimeoutError:
-            if index is not None:
+            if entry_index is not None:
                 raise OutcomeUnknown(f"{name} was added, but no majority confirmed it within {timeout:g} s") from None
             is_connected = name in self._state.connected
             problem = "did not receive the log" if is_connected else f"did not connect at {change.address}"
@@ -130,16 +137,16 @@ class MembershipChanges:
         if name not in state.configuration:
             raise NotFound(f"{name} is not a member; the members are {', '.join(sorted(state.configuration.members))}")
         term = state.term
-        index = None
+        entry_index = None
         self._in_progress = True
         try:
             async with asyncio.timeout(timeout):
                 await self._wait_as_leader(term, lambda: self._node.leader.can_change_members)
                 if name in state.configuration:  # The member may have asked to leave in the meantime.
-                    index = self._queue_removal(name)
-                    await self._wait_until_applied(term, index)
+                    entry_index = self._queue_removal(name)
+                    await self._wait_until_applied(term, entry_index)
         except TimeoutError:
-            if index is not None:
+            if entry_index is not None:
                 raise OutcomeUnknown(f"no majority confirmed the removal of {name} within {timeout:g} s") from None
             raise self._no_quorum(f"{name} was not removed") from None
         finally:

@@ -14,10 +14,10 @@ from raftchaos.errors import UsageError
 
 @dataclass(frozen=True, slots=True)
 class Timeouts:
-    """Raft's timeouts in seconds. The defaults suit a shared machine whose event loop may lag by 125 ms.
+    """Raft's timeouts in seconds. The defaults tolerate an event loop lag of 125 ms, as on a shared machine.
 
     Raises:
-        UsageError: The values cannot work together.
+        UsageError: The values are inconsistent with each other.
     """
 
     election_min: float = 0.3
@@ -32,7 +32,7 @@ class Timeouts:
     The voters campaign in the order of their names.
     """
     failover_jitter: float = 0.002
-    """The largest random delay that is added to a voter's `failover_step` wait."""
+    """The upper limit of a random delay that is added before each of those campaigns."""
 
     def __post_init__(self) -> None:
         if self.heartbeat <= 0 or self.election_min <= 3 * self.heartbeat:
@@ -65,7 +65,7 @@ class PeerTls(Protocol):
 
     @property
     def server(self) -> ssl.SSLContext:
-        """The context for incoming connections, which stays the same object while the port is open."""
+        """The context for incoming connections. It is the same object for as long as the Raft port is open."""
 
     @property
     def client(self) -> ssl.SSLContext:
@@ -74,10 +74,14 @@ class PeerTls(Protocol):
     def identity_mismatch(
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
-        """Return why a verified certificate does not belong to the given peer, or None if it does."""
+        """Return why a verified certificate does not belong to the given peer, or None if it does.
+
+        The peer is identified by its cluster ID, its name and the ID of its data directory. If `directory` is None, any
+        data directory is accepted.
+        """
 
     def is_revoked(self, directory: str) -> bool:
-        """Return whether the peer with this data directory id was removed from the cluster."""
+        """Return whether a peer was removed from the cluster. `directory` is the ID of the peer's data directory."""
 
     def explain(self, error: BaseException) -> str | None:
         """Describe a TLS failure for the user, or return None if TLS did not cause the error."""
@@ -104,6 +108,6 @@ class ReplicaConfig:
     entries_before_snapshot: int = limits.LOG_ENTRIES_BEFORE_SNAPSHOT
     """The number of new log entries after which a snapshot is taken."""
     bytes_before_snapshot: int = limits.LOG_BYTES_BEFORE_SNAPSHOT
-    """The size of the new log entries after which a snapshot is taken."""
+    """The total size of new log entries, in bytes, after which a snapshot is taken."""
     previous_incarnation: int = 0
     """The incarnation of the previous start according to the data directory, or 0 at the first start."""

@@ -19,14 +19,14 @@ _TIMER_SLACK: Final = 0.0002
 
 
 class Driver:
-    """Calls a node's `tick` whenever it has work to do, and runs the writes of its journal in a thread."""
+    """Calls a node's `tick` whenever the node has work to do, and runs the node's journal writes in a thread."""
 
     def __init__(self, on_failure: Callable[[Exception], None], on_timer: Callable[[float], None]) -> None:
-        """Create a driver for the running loop.
+        """Create a driver for the running event loop.
 
         Args:
-            on_failure: Receives any exception from a tick or a write, and must call `stop`.
-            on_timer: Receives the seconds by which each timer fired late.
+            on_failure: Called with any exception from a tick or a write. It must call `stop`.
+            on_timer: Called whenever a timer fires, with the number of seconds by which the timer was late.
         """
         self._on_failure = on_failure
         self._on_timer = on_timer
@@ -36,7 +36,8 @@ class Driver:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due_at = 0.0
         self._writes: set[asyncio.Future[None]] = set()
-        # The loop's default thread pool may be busy injecting faults, which must not delay a commit.
+        # Writes get their own thread, because fault injection can occupy the loop's default thread pool and would then
+        # delay commits.
         self._executor = ThreadPoolExecutor(1, "raft-journal")
 
     def start(self, node: RaftNode) -> None:
@@ -63,7 +64,7 @@ class Driver:
             self._loop.call_soon(self._scheduled_tick)
 
     def run_in_thread(self, work: Callable[[], None], on_success: Callable[[], None]) -> None:
-        """Run `work` in the writer thread. Afterward, call `on_success` and schedule a tick on the event loop.
+        """Run `work` in the writer thread. If it succeeds, call `on_success` on the event loop and schedule a tick.
 
         This implements `storage.wal.RunInThread`.
         """

@@ -1,8 +1,8 @@
-"""The format of Raft log entries, and the cluster configuration (list of members) that follows from them.
+"""The format of Raft log entries, and the cluster configuration (list of members) that is derived from them.
 
-The payload of an entry is one byte that names its kind, followed by msgpack. The Raft library PySyncObj defines three
-kinds. It does not record *observers* (members that do not vote), so raftchaos defines a fourth kind that adds and
-removes them. The library replicates entries of the fourth kind but otherwise ignores them.
+The payload of an entry is one byte that identifies its kind, followed by msgpack. The Raft library PySyncObj defines
+three kinds. The library does not record *observers* (members that do not vote), so raftchaos defines a fourth kind that
+adds and removes them. The library replicates entries of the fourth kind but otherwise ignores them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from raftchaos.consensus import codec
 from raftchaos.records.record import Record
 
 CALL: Final = b"\x00"
-"""A call of a `@replicated` method."""
+"""A call of a method with PySyncObj's `@replicated` decorator. Every peer runs the call once it is committed."""
 NO_OP: Final = b"\x01"
 """The empty entry with which a leader begins its term."""
 VOTER_CHANGE: Final = b"\x02"
@@ -41,7 +41,9 @@ class Call(NamedTuple):
     """A call of a `@replicated` method. All of those methods take the same arguments."""
 
     method: int
+    """`APPLY_COMMAND` or `CONFIRM_RECOVERY`."""
     request_id: str
+    """The ID that identifies the request, so that a retried command is applied only once."""
     wall_ms: int
     """The wall clock of the leader that appended the entry, in milliseconds since the Unix epoch."""
     command: bytes
@@ -72,7 +74,7 @@ class MemberChange(NamedTuple):
     """Whether the member is added or removed. "rem" is PySyncObj's abbreviation of "remove"."""
     name: str
     address: str = ""
-    """The `HOST:PORT` of the Raft port of a member that is added."""
+    """The `HOST:PORT` at which an added member accepts Raft connections."""
 
     def encode(self) -> bytes:
         """Return the payload, in the format of PySyncObj's `addNodeToCluster` and `removeNodeFromCluster`."""
@@ -111,9 +113,9 @@ class Configuration(Record, frozen=True):
         return len(self.voters) // 2 + 1
 
     def after(self, change: MemberChange, index: int) -> Configuration:
-        """Return the configuration after the change in entry `index`.
+        """Return the configuration that results from `change`, which is the log entry at `index`.
 
-        Adding a voter that is already an observer promotes the observer.
+        Adding an existing observer as a voter promotes it.
         """
         voters = dict(self.voters)
         observers = dict(self.observers)
@@ -126,7 +128,7 @@ class Configuration(Record, frozen=True):
         return Configuration(voters, observers, index)
 
     def removal_of(self, name: str) -> MemberChange:
-        """Return the change that removes this member."""
+        """Return the change that removes the named member."""
         return MemberChange(VOTER_CHANGE if name in self.voters else OBSERVER_CHANGE, "rem", name)
 
 

@@ -13,11 +13,11 @@ logger = logging.getLogger(__name__)
 
 
 def call_each(callbacks: Iterable[Callable[..., None]], *arguments: Any) -> None:
-    """Call every callback. An exception is logged, and stops neither the replica nor the other callbacks."""
+    """Call every callback. If one raises an exception, log it and continue with the next."""
     for callback in callbacks:
         try:
             callback(*arguments)
-        except Exception:  # A defect in one listener must not stop the replica; the log gets its traceback.
+        except Exception:  # A bug in one callback must not stop the replica.
             logger.exception("a listener of the replicated log failed")
 
 
@@ -32,7 +32,7 @@ class Waiters:
         self._closed = False
 
     async def until(self, condition: Callable[[], bool]) -> None:
-        """Return once the condition is true. The caller sets the timeout.
+        """Wait until the condition is true. There is no timeout, so the caller should apply one.
 
         Raises:
             NoQuorum: The replica has stopped.

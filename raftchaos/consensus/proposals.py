@@ -1,11 +1,11 @@
-"""Commands on their way into the Raft log, and the callers that wait for them.
+"""Proposals: commands that were submitted to the Raft log but are not applied yet, and the callers waiting for them.
 
-A caller is answered when the entry with its request ID is applied on this peer. Until then, the command is submitted
-again whenever the *route* changes: the leader, the leader's term, or the connection to the leader. The log may
-therefore hold a request ID twice, but the state machine applies the command only once.
+A caller gets its result when this peer applies the entry with the caller's request ID. Until then, the command is
+resubmitted whenever the *route* changes. The route consists of the leader, the leader's term, and the connection to the
+leader. The log may therefore hold a request ID twice, but the state machine applies the command only once.
 
-The callbacks of the Raft library PySyncObj are not used: they are lost when a connection breaks, and their IDs are
-reused after a restart.
+The Raft library PySyncObj has its own result callbacks, but they are unreliable: they are lost when a connection
+breaks, and their IDs are reused after a restart.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def quorum_details(status: ReplicaStatus) -> dict[str, Any]:
 
 
 class Proposals:
-    """The writes of one peer. At most `limits.MAX_PROPOSALS_IN_FLIGHT` callers wait at a time."""
+    """The pending writes of one peer. At most `limits.MAX_PROPOSALS_IN_FLIGHT` callers can wait at a time."""
 
     def __init__(self, node: RaftNode, status: Callable[[], ReplicaStatus]) -> None:
         self._node = node
@@ -58,7 +58,7 @@ class Proposals:
         self._closed = False
 
     async def propose(self, request_id: str, command: bytes, timeout: float) -> ProposalResult:
-        """Implement `core.ports.components.ReplicatedLog.propose`."""
+        """Submit a command and return its result. See `core.ports.components.ReplicatedLog.propose` for details."""
         if len(command) > limits.MAX_COMMAND_BYTES:
             raise Refused(f"the command has {len(command)} bytes, but at most {limits.MAX_COMMAND_BYTES} are allowed")
         if not 0 < len(request_id) <= limits.MAX_REQUEST_ID_LENGTH:
@@ -68,19 +68,19 @@ class Proposals:
         if len(self._deadlines) >= limits.MAX_PROPOSALS_IN_FLIGHT:
             raise Busy(f"{limits.MAX_PROPOSALS_IN_FLIGHT} writes are already waiting on this peer")
         loop = asyncio.get_running_loop()
-        caller: asyncio.Future[ProposalResult] = loop.create_future()
-        self._set_deadline(caller, loop.time() + timeout)
+        result_future: asyncio.Future[ProposalResult] = loop.create_future()
+        self._set_deadline(result_future, loop.time() + timeout)
         proposal = self._proposals.setdefault(request_id, _Proposal(request_id, command))
-        proposal.callers.append(caller)
+        proposal.callers.append(result_future)
         try:
             if proposal.route is None:
                 self._submit(proposal)
-            return await caller
+            return await result_future
         except TimeoutError:
             raise self._timeout_error(proposal, timeout) from None
         finally:
-            del self._deadlines[caller]
-            proposal.callers.remove(caller)
+            del self._deadlines[result_future]
+            proposal.callers.remove(result_future)
             if not proposal.callers:
                 self._forget(proposal)
 
@@ -90,7 +90,7 @@ class Proposals:
         if proposal.retry_timer is not None:
             proposal.retry_timer.cancel()
 
-    # Deadlines. One timer serves all callers, because a timer for each would cost as much as the write itself.
+    # Deadlines. All callers share one timer, because a timer per caller would cost as much as the write itself.
 
     def _set_deadline(self, caller: asyncio.Future[ProposalResult], deadline: float) -> None:
         self._deadlines[caller] = deadline
@@ -104,7 +104,8 @@ class Proposals:
 
     def _expire(self, timer_deadline: float) -> None:
         self._deadline_timer = None
-        current_time = max(timer_deadline, asyncio.get_running_loop().time())  # uvloop rounds its clock down.
+        # uvloop rounds its clock down, so the loop's time can still be before `timer_deadline`.
+        current_time = max(timer_deadline, asyncio.get_running_loop().time())
         later_deadlines = []
         for caller, deadline in self._deadlines.items():
             if deadline > current_time:
@@ -164,7 +165,11 @@ class Proposals:
                 self._submit(proposal)
 
     def on_snapshot_installed(self) -> None:
-        """Resubmit every command. If the snapshot already includes a command, the state machine repeats its result."""
+        """Resubmit every command, because this peer has installed a snapshot.
+
+        Commands inside a snapshot never reach `on_applied`. When such a command is resubmitted, the state machine
+        returns its earlier result.
+        """
         for proposal in self._proposals.values():
             self._retry_later(proposal)
 

@@ -1,12 +1,12 @@
 """The adapter for PySyncObj, the Raft library. No other module uses the library's private names.
 
 PySyncObj runs Raft in a `SyncObj`. Here that object has no thread and no sockets. The caller delivers messages, and
-calls `tick` to let the library do its pending work. Each call returns the messages that the library wants to send. None
-of the library's methods is overridden.
+calls `tick` to let the library do its pending work. Each call returns the messages that the library wants to send. What
+the library calls a *node* is called a *peer* in the rest of raftchaos.
 
 The private names are listed in `PRIVATE_NAMES`, and `tests/unit/consensus/test_pysyncobj_adapter.py` checks that no
-others are used. The formats of the library's messages and entries are undocumented too, which is why its version is
-pinned.
+others are used. The adapter overrides none of the methods of `SyncObj`, but it depends on the undocumented formats of
+messages and entries. The library's version is therefore pinned.
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ Outgoing = list[tuple[str, Message]]
 """Messages with the names of their recipients."""
 
 syncobj.pickle = codec
+# The library passes its `journalFile` setting to this function. That setting holds the journal object itself.
 syncobj.createJournal = lambda journal: journal
 syncobj.monotonicTime = time.monotonic
 
@@ -61,12 +62,12 @@ def use_clock(clock: Callable[[], float] = time.monotonic) -> None:
 
 
 def now() -> float:
-    """Return the time in seconds of the clock that `use_clock` has set."""
+    """Return the current time in seconds, according to the clock that was passed to `use_clock`."""
     return syncobj.monotonicTime()
 
 
 class Role(IntEnum):
-    """A peer's role in Raft, with PySyncObj's numbers."""
+    """A peer's role in Raft. The values are the same as PySyncObj's."""
 
     FOLLOWER = 0
     CANDIDATE = 1
@@ -74,7 +75,7 @@ class Role(IntEnum):
 
 
 class _NamedNode(str, Node):
-    """A node that compares and hashes as its name. Addresses are left to the network."""
+    """A node that compares and hashes as its name. It needs no address, because the network layer tracks those."""
 
     def __init__(self, name: str) -> None:
         Node.__init__(self, name)
@@ -89,8 +90,8 @@ class _CollectingTransport(Transport):
     """A transport that collects the library's messages instead of sending them.
 
     The library keeps sending `append_entries` to every node that it believes to be connected, until that node has the
-    whole log. To allow flow control, a node is reported as connected only while the caller is requesting a message for
-    it.
+    whole log. To allow flow control, the adapter reports a node as connected only when it wants one message for that
+    node. `send` then reports the node as disconnected again.
     """
 
     def __init__(self) -> None:
@@ -102,7 +103,8 @@ class _CollectingTransport(Transport):
     def send(self, node: Node, message: Message) -> bool:
         if message["type"] == "append_entries":
             chunk = message.get("serialized")
-            # Entries take one message, and a snapshot takes several chunks. Disconnect the node after the last one.
+            # Entries are sent in one message, but a snapshot is sent as several chunks. Report the node as disconnected
+            # after the last message, so that the library stops sending.
             _, _, is_last_message = chunk or (None, None, True)
             if is_last_message:
                 self._onNodeDisconnected(node)
@@ -112,9 +114,11 @@ class _CollectingTransport(Transport):
         return True
 
     def addNode(self, node: Node) -> None:
+        """Note that the library has added a voter, which resets that voter's progress."""
         self.reset_peers.add(node.id)
 
     def dropNode(self, node: Node) -> None:
+        """Note that the library has removed a voter, which resets that voter's progress."""
         self.reset_peers.add(node.id)
 
     def take_outgoing(self) -> Outgoing:
@@ -149,11 +153,11 @@ class PySyncObjRaft:
         write_snapshot: Callable[[Path, LogEntry, LogEntry], None],
         read_snapshot: Callable[[Path], tuple[LogEntry, LogEntry]],
     ) -> None:
-        """Create the library's object.
+        """Create the `SyncObj`.
 
         Args:
             name: This peer's name.
-            journal: The log and hard state to continue from.
+            journal: The stored log, term and vote to continue from.
             consumer: The object whose `@replicated` methods are called for committed entries.
             check_quorum_timeout: Seconds without an answer from a majority after which a leader steps down.
             on_role_change: Called with the new role. For a new leader, this happens before it appends its no-op entry.
@@ -180,7 +184,8 @@ class PySyncObjRaft:
             leaderFallbackTimeout=check_quorum_timeout,
             appendEntriesPeriod=check_quorum_timeout / 2,
             appendEntriesBatchSizeBytes=BATCH_BYTES,
-            # Elections begin with `start_election`, and compactions with `request_snapshot`.
+            # Disable the library's own triggers for elections and compaction. The caller uses `start_election` and
+            # `request_snapshot` instead.
             raftMinTimeout=_NEVER,
             raftMaxTimeout=2 * _NEVER,
             connectionTimeout=2 * _NEVER,
@@ -194,9 +199,10 @@ class PySyncObjRaft:
         self._transport = _CollectingTransport()
         self._nodes: dict[str, _NamedNode] = {}
         self._syncobj = SyncObj(name, [], settings, [consumer], nodeClass=_to_node, transport=self._transport)
-        # The library uses this period both for heartbeats and as the time budget of a tick. Heartbeats are timed by
-        # `raft.flow_control` instead. The budget is unlimited so that each tick empties the command queue, and no
-        # queued command outlives its term. The constructor would reject that value, so it is set here.
+        # The library uses this period both as the heartbeat interval and as the time limit of a tick.
+        # `raft.flow_control` schedules the heartbeats, so only the time limit matters. Without a limit, each tick
+        # empties the command queue, and no command stays queued into a later term. The `SyncObj` constructor would
+        # reject such a long period, so it is set afterward.
         settings.appendEntriesPeriod = _NEVER
 
     @property
@@ -210,7 +216,11 @@ class PySyncObjRaft:
         return self._syncobj.raftLastApplied
 
     def tick(self) -> Outgoing:
-        """Let the library commit, apply, append or forward all queued commands, and compact, in that order."""
+        """Run one pass of the library, and return the messages to send.
+
+        The library first commits and applies entries. It then appends or forwards all queued commands, and finally
+        compacts the log.
+        """
         self._syncobj.doTick()
         return self._transport.take_outgoing()
 
@@ -220,9 +230,9 @@ class PySyncObjRaft:
         return self._transport.take_outgoing()
 
     def adopt_term(self, term: int) -> None:
-        """Become a follower without a leader in a later term."""
-        # The library has no method for this, so it is sent a vote request. It adopts the request's term, and denies the
-        # vote because the last log term is -1.
+        """Advance to a later term, as a follower that knows no leader."""
+        # The library has no method for this, so pass it a fake vote request. It adopts the request's term, and denies
+        # the vote because the last log term is -1.
         request = {"type": "request_vote", "term": term, "last_log_term": -1, "last_log_index": 0}
         self._transport._onMessageReceived(self._syncobj.selfNode, request)
 
@@ -240,7 +250,7 @@ class PySyncObjRaft:
         return outgoing
 
     def transfer_leadership(self, voter: str) -> Outgoing:
-        """Return the message that makes a voter campaign, or nothing while that voter lacks entries."""
+        """Return the message that makes a voter campaign, or an empty list if that voter still lacks entries."""
         self._syncobj.transferLeadership(self._node(voter))
         return self._transport.take_outgoing()
 
@@ -263,7 +273,7 @@ class PySyncObjRaft:
         del self._nodes[name]
 
     def set_next_index(self, name: str, next_index: int) -> None:
-        """Set the first entry of the next message to a follower."""
+        """Set the index of the first entry that the next message to a follower will carry."""
         self.deliver(name, {"type": "next_node_idx", "next_node_idx": next_index, "reset": True, "success": False})
 
     def take_reset_followers(self) -> set[str]:
@@ -273,7 +283,10 @@ class PySyncObjRaft:
         return names
 
     def append_entries(self, followers: Iterable[str]) -> Outgoing:
-        """Return the next `append_entries` message for each follower, or all chunks of the snapshot that it needs."""
+        """Return the next `append_entries` message for each follower.
+
+        For a follower that needs a snapshot, all chunks of the snapshot are returned.
+        """
         for name in followers:
             self._transport._onNodeConnected(self._nodes[name])
         self._syncobj._SyncObj__sendAppendEntries()

@@ -1,4 +1,4 @@
-"""The rules of Raft that the library PySyncObj 0.3.17 breaks, enforced from outside the library.
+"""Corrections that enforce the rules of Raft that the library PySyncObj 0.3.17 breaks, without modifying the library.
 
 Each function or class states one rule and what the library does instead. Section numbers refer to the Raft paper, and
 "dissertation" refers to Ongaro's dissertation. Each correction has a test in
@@ -6,6 +6,7 @@ Each function or class states one rule and what the library does instead. Sectio
 
 The *journal* stores the log, and its `stable_index` is the last entry that is synced to disk. A *tick* is one call in
 which the library does its pending work. The `verified_index` is the last entry that is known to match the leader's log.
+A *configuration* is the list of members, and its `index` is the entry that last changed it.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from raftchaos.errors import HostEnvironmentError
 def is_from_earlier_term(state: RaftState, message: Message) -> bool:
     """Rule: a message from an earlier term is rejected (5.1).
 
-    The library's acknowledgments carry no term. A late acknowledgment would count for entries that have since been
-    replaced.
+    The library's acknowledgments carry no term, so a late acknowledgment would count for entries that have since been
+    replaced. raftchaos therefore adds the term to them.
     """
     return bool(message["term"] < state.term)
 
@@ -41,7 +42,7 @@ def adopt_later_term(state: RaftState, message: Message) -> None:
 class VoteTally:
     """Rule: a candidate needs the votes of a majority of distinct voters (5.2).
 
-    The library adds one for every reply, even a repeated one or one from a peer that does not vote.
+    The library counts every reply as a vote, even if the reply is a duplicate or its sender is not a voter.
     """
 
     def __init__(self) -> None:
@@ -63,7 +64,7 @@ class VoteTally:
 
 
 def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
-    """Rule: a follower deletes entries only from the first conflict on (5.3).
+    """Rule: a follower deletes only the first conflicting entry and the entries after it (5.3).
 
     The library deletes everything after `prevLogIdx`, so a late or repeated message would delete acknowledged entries.
     This function therefore rewrites the message to begin at the first entry that the log lacks. The log must already
@@ -80,9 +81,9 @@ def keep_matching_entries(journal: MemoryJournal, message: Message) -> None:
 
 
 def limit_commit_index(message: Message, verified_index: int) -> None:
-    """Rule: a follower commits only entries that the leader's message has shown to match (figure 2, step 5).
+    """Rule: a follower commits only entries that are known to match the leader's log (figure 2, step 5).
 
-    The library commits up to the end of its own log, which may hold entries of a deposed leader.
+    The library commits up to the end of the follower's log, which may hold entries of a deposed leader.
     """
     message["commit_index"] = min(message["commit_index"], verified_index)
 
@@ -96,16 +97,16 @@ def acknowledgeable_index(journal: MemoryJournal, verified_index: int) -> int:
 
 
 def index_after_rejection(state: RaftState) -> int:
-    """Rule: the leader finds the point where the logs agree in few round trips (end of 5.3).
+    """Rule: the leader needs only a few round trips to find where a follower's log matches its own (end of 5.3).
 
-    The library goes back one entry for each rejection. Instead, the follower asks for the entry after its commit index.
-    Committed entries always agree, so one round trip is enough.
+    The library goes back one entry for each rejection. With this correction, the follower asks for the entry after its
+    commit index. Committed entries always match, so one round trip is enough.
     """
     return state.library.commit_index + 1
 
 
 def protect_committed_entry(state: RaftState, index: int, term: int) -> None:
-    """Rule: a committed entry is never replaced (5.4.3). The library would only log a message and replace the entry.
+    """Rule: a committed entry is never replaced (5.4.3). The library would log the conflict but replace the entry.
 
     Raises:
         HostEnvironmentError: The leader has an entry of another term at a committed index, so data was lost somewhere.
@@ -144,11 +145,11 @@ class ChunkSequence:
 
         If so, the chunk is recorded as received.
         """
-        transfer = message["term"], message["prevLogIdx"]
+        transfer_id = message["term"], message["prevLogIdx"]
         chunk_number = message["chunk_number"]
-        if chunk_number > 0 and (*transfer, chunk_number) != self._expected:
+        if chunk_number > 0 and (*transfer_id, chunk_number) != self._expected:
             return False
-        self._expected = (*transfer, chunk_number + 1)
+        self._expected = (*transfer_id, chunk_number + 1)
         return True
 
 
@@ -156,10 +157,10 @@ class ChunkSequence:
 
 
 def countable_index(journal: MemoryJournal, acknowledged_index: int) -> int:
-    """Rule: a leader counts itself only for entries that are on its own disk (dissertation, 10.2.1).
+    """Rule: a leader counts itself towards a majority only for entries on its own disk (dissertation, 10.2.1).
 
-    The library always counts the leader. A follower's acknowledgment is therefore reported to the library only up to
-    the index that the leader has synced.
+    The library always counts the leader, even for entries that the leader has not synced. To keep such entries from
+    being committed, a follower's acknowledgment is reported to the library only up to the leader's `stable_index`.
     """
     return min(acknowledged_index, journal.stable_index)
 
@@ -177,7 +178,7 @@ def sync_before_committing_alone(state: RaftState) -> None:
     """Rule: a committed entry is on the disks of a majority (5.3).
 
     The only voter of a cluster wins its election and commits its no-op entry in a single tick of the library. That
-    entry must be synced before anything outside sees the commit.
+    entry must be synced before any other code sees the commit.
     """
     if state.is_leader and state.library.commit_index > state.journal.stable_index:
         state.journal.sync()
@@ -189,7 +190,7 @@ def sync_before_committing_alone(state: RaftState) -> None:
 def previous_change_is_committed(state: RaftState) -> bool:
     """Rule: a membership change begins only when the previous one is committed (dissertation, 4.1).
 
-    The library has this check but never activates it. With two changes at once, there can be two majorities that have
+    The library contains this check but never activates it. Two concurrent changes can produce two majorities that have
     no voter in common.
     """
     return state.configuration.index <= state.library.commit_index
@@ -198,8 +199,9 @@ def previous_change_is_committed(state: RaftState) -> bool:
 def may_send_entries(state: RaftState) -> bool:
     """Rule: a leader syncs a membership change to disk before replicating it.
 
-    Otherwise, if the leader crashed, the only copy of a voter's removal could be on that very voter. Raft would then
-    need the removed voter to lead without counting itself (dissertation, 4.2.2), which the library cannot do.
+    Otherwise, after a crash of the leader, the entry that removes a voter might exist only on the removed voter itself.
+    Raft would then need that voter to lead without counting itself towards majorities (dissertation, 4.2.2), which the
+    library cannot do.
     """
     return state.configuration.index <= state.journal.stable_index
 

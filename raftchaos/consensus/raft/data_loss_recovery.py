@@ -1,16 +1,16 @@
 """Recovery of a Raft peer whose files were restored from a backup.
 
-Raft assumes that a voter never forgets. Suppose that `a` leads, `b` holds an acknowledged write and `c` lags. If `b` is
-restored from a backup and `a` is cut off, `b` and `c` are a majority that has never seen the write.
+Raft assumes that a voter never loses data. Suppose that `a` is the leader, `b` has acknowledged a write, and `c` has
+not received it. If `b` is restored from a backup and `a` is cut off, `b` and `c` form a majority that lacks the write.
 
 A restored peer therefore neither votes nor counts towards a majority at first. It proposes a *confirmation entry*,
 which the other voters must commit without the restored peer. Once the peer has applied that entry, its log holds
-everything that it may have acknowledged before the restore. The peer will then deny its vote to any candidate from the
-period that it forgot. This is the idea of the recovery protocol in "Viewstamped Replication Revisited" (Liskov and
-Cowling, 2012, 4.3).
+everything that it may have acknowledged before the restore. It can then vote safely, because it will reject any
+candidate whose log predates that entry. This is the idea of the recovery protocol in "Viewstamped Replication
+Revisited" (Liskov and Cowling, 2012, 4.3).
 
-If the other voters do not form a majority, the confirmation entry is never committed, and an operator has to force a
-new cluster.
+If the other voters do not form a majority, the confirmation entry is never committed, and an operator has to run
+`raftchaos node force-new-cluster`.
 
 The *journal* holds the peer's log and vote, and a *configuration* is the list of members as of some log entry.
 """
@@ -32,24 +32,28 @@ logger = logging.getLogger(__name__)
 CONTACT_TIMEOUT: Final = 2.0
 """The seconds that a recovering peer waits for the other members to connect, before it assumes that they are down."""
 _TERM_GAP: Final = 1_000_000
-"""The number of terms to skip, which exceeds the number of terms between any backup and its restore."""
+"""The minimum number of terms that a restored peer skips when it resumes as a cluster of one.
+
+It exceeds the number of terms that can pass between a backup and its restore.
+"""
 
 
 class DataLossRecovery:
     """Detects that this peer has lost data, and keeps it from voting until it has recovered."""
 
     def __init__(self, state: RaftState, propose_confirmation: Callable[[str], None]) -> None:
-        """Continue a recovery that the journal records.
+        """Resume the recovery if the journal says that one is in progress.
 
         Args:
-            state: The node's state.
-            propose_confirmation: Sends the leader a call of `confirm_recovery` with the given request id.
+            state: This peer's Raft state.
+            propose_confirmation: Asks the leader to append a confirmation entry with the given request id.
         """
         self._state = state
         self._propose_confirmation = propose_confirmation
         self._request_id = ""
         self._proposed_at = LONG_AGO
         self._confirmed_index = math.inf
+        """The index of the confirmation entry, or infinity until that entry has been applied."""
         self._contact_deadline: float | None = None
         self.has_recovered = False
         """Whether a recovery has ended since this peer started."""
@@ -63,31 +67,36 @@ class DataLossRecovery:
         return state.is_only_voter and not state.configuration.observers and not state.has_outdated_configuration
 
     def recovering_voters(self) -> set[str]:
-        """Return the reachable voters that cannot vote until a leader has brought them up to date."""
+        """Return the reachable voters that are recovering, which may include this peer."""
         state = self._state
         names = state.recovering_peers.intersection(state.configuration.voters)
-        # If its configuration is outdated, this peer cannot tell whether the majority depends on its vote.
+        # With an outdated configuration, this peer cannot tell whether a majority needs its vote.
         own_vote_matters = state.is_voter and not state.has_outdated_configuration and not self.will_resume_alone
         if own_vote_matters and state.journal.recovering:
             names.add(state.name)
         return names
 
-    # Detecting a loss of data. `storage.hard_state` detects a copied folder. If a whole disk was rolled back, nothing
-    # on the disk shows it. The other peers therefore report, on each new connection, what they know about this peer.
+    # Detecting a loss of data. `storage.hard_state` detects a copied data directory, but the rollback of a whole disk
+    # leaves no trace on that disk. On each new connection, the other peers therefore report what they know about this
+    # peer.
 
     def report_data_loss(self, evidence: str) -> None:
-        """Stop voting, because this peer has lost data. `evidence` is the reason to give in the log."""
+        """Stop voting, because this peer has lost data. `evidence` is the reason given in the logged warning."""
         state = self._state
         if state.journal.recovering:
             return
         state.journal.set_recovering(True)
         if state.role is not Role.FOLLOWER:
+            # This makes a leader or candidate step down.
             state.library.adopt_term(state.term + 1)
         self._begin(evidence)
         self._announce_status()
 
     def on_connected(self, peer: str, acknowledged_index: int) -> None:
-        """Tell a newly connected peer whether this node is recovering, and which entry that peer last acknowledged."""
+        """Tell a newly connected peer whether this peer is recovering, and remind it of its last acknowledged entry.
+
+        The reminder lets the other peer detect that it has lost data; see `on_last_acknowledged`.
+        """
         state = self._state
         if state.journal.recovering:
             state.network.send(peer, {"type": "recovery_status", "recovering": True})
@@ -106,7 +115,8 @@ class DataLossRecovery:
         """Note the index of the newest committed configuration that a connecting peer knows.
 
         Raises:
-            MachineUnusable: This peer leads alone although the cluster has gained members, so two histories exist.
+            HostEnvironmentError: This peer leads as the only voter although the cluster has gained members, so the logs
+                have diverged.
         """
         state = self._state
         state.newest_committed_configuration = max(state.newest_committed_configuration, committed_index)
@@ -123,7 +133,7 @@ class DataLossRecovery:
         self.report_data_loss(f"it is the only voter in its own log, but {peer} knows of later members")
 
     def on_status(self, peer: str, message: Message) -> None:
-        """Record whether a peer is recovering, given any of its messages that has the field `recovering`."""
+        """Record whether the sender of a message is recovering. The message must have the field `recovering`."""
         peers = self._state.recovering_peers
         was_recovering = peer in peers
         if message["recovering"] != was_recovering:
@@ -132,7 +142,8 @@ class DataLossRecovery:
             else:
                 peers.add(peer)
             self._state.owner.on_status_change()
-            if not self._state.journal.recovering:  # A recovering peer checks only after waiting for a leader.
+            # If this peer is recovering too, `advance` makes this check after the wait for a leader.
+            if not self._state.journal.recovering:
                 self._log_if_majority_is_lost()
 
     def _begin(self, evidence: str) -> None:
@@ -152,21 +163,22 @@ class DataLossRecovery:
     # Ending the recovery
 
     def on_confirmation_applied(self, request_id: str, index: int) -> None:
-        """Note the entry that ends this peer's recovery."""
+        """Remember the index of an applied confirmation entry, if the entry belongs to this peer's recovery."""
         if request_id == self._request_id:
             self._confirmed_index = min(self._confirmed_index, index)
 
     def advance(self) -> None:
         """Take the next step of a recovery that is in progress."""
         state = self._state
-        if self._contact_deadline is None:  # The wait begins only now, after the log has been replayed.
+        # Start the wait here, so that it excludes the log replay at startup.
+        if self._contact_deadline is None:
             self._contact_deadline = now() + CONTACT_TIMEOUT
         if self._confirmed_index <= state.journal.stable_index:
             logger.info("%s has caught up with its cluster", state.name)
             self._finish()
         elif state.leader is not None:
-            # The proposal is repeated because it may be lost. Its entry may also arrive inside a snapshot, where this
-            # peer would not notice it.
+            # The proposal is repeated because it may be lost. The confirmation entry may also arrive inside a snapshot,
+            # in which case this peer would not notice the entry.
             if now() >= self._proposed_at + state.timeouts.election_min:
                 self._proposed_at = now()
                 self._propose_confirmation(self._request_id)
@@ -176,8 +188,9 @@ class DataLossRecovery:
     def _continue_without_leader(self) -> None:
         state = self._state
         if self.will_resume_alone:
-            # Members may have joined after the backup and be down now. If this peer reused a term that they know, they
-            # would mistake this peer's new entries for entries that they already have, and miss the conflict.
+            # Other members may have joined after the backup and be down now. If this peer reused a term that is in
+            # their logs, they would mistake its new entries for entries that they already have, and would not detect
+            # the conflict.
             state.library.adopt_term(state.term + _TERM_GAP + state.rng.randrange(_TERM_GAP))
             logger.warning(
                 "%s continues alone from the restored state. Peers that joined it after the backup must not start "
@@ -186,6 +199,7 @@ class DataLossRecovery:
             )
             self._finish()
         elif self._log_if_majority_is_lost():
+            # Log the error only once.
             self._contact_deadline = math.inf
 
     def _log_if_majority_is_lost(self) -> bool:

@@ -1,8 +1,8 @@
 """Decides when to start a Raft election: the election timeout with pre-vote (Ongaro's dissertation, 9.6).
 
-The timer of the Raft library PySyncObj raises the term at every timeout, so a peer that was cut off would depose a
-healthy leader on reconnecting. This timer first holds a *pre-vote*: it asks the voters whether they would elect this
-peer. The library then conducts the actual election.
+The timer of the Raft library PySyncObj increments the term at every timeout, so a peer that was cut off would depose a
+healthy leader on reconnecting. `ElectionTimer` replaces that timer and first holds a *pre-vote*: it asks the voters
+whether they would elect this peer. If a majority agrees, the library conducts the actual election.
 
 A *configuration* is the list of members, and a peer is *recovering* while it catches up after a loss of data.
 """
@@ -23,7 +23,7 @@ The first pre-vote fails if the other voters have not yet noticed the loss.
 
 
 class ElectionTimer:
-    """Decides when this peer becomes a candidate. It never changes term or vote."""
+    """Decides when this peer becomes a candidate. The timer itself never changes the peer's term or vote."""
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
@@ -31,7 +31,7 @@ class ElectionTimer:
         """The time of the next pre-vote, unless a message from the leader arrives first."""
         self._leader_heard_at = LONG_AGO
         self._retries: Backoff | None = None
-        """The short waits between pre-votes after the leader's connection broke."""
+        """The backoff between pre-votes after the connection to the leader has broken, or None at other times."""
         self._round = 0
         self._pre_votes: set[str] = set()
         """The peers that have granted a pre-vote in the current round. The set is empty when no round is open."""
@@ -46,13 +46,13 @@ class ElectionTimer:
             self.deadline = now()
 
     def restart(self) -> None:
-        """Wait for a full election timeout, and abandon the current pre-vote."""
+        """Set the deadline to a full election timeout from now, and abandon the current pre-vote."""
         timeouts = self._state.timeouts
         self.deadline = now() + self._state.rng.uniform(timeouts.election_min, timeouts.election_max)
         self.abandon_pre_vote()
 
     def abandon_pre_vote(self) -> None:
-        """Forget the pre-votes received so far, which are out of date."""
+        """End the current pre-vote round, and discard the grants received in it."""
         self._pre_votes = set()
 
     def on_leader_heard(self) -> None:
@@ -75,12 +75,12 @@ class ElectionTimer:
         self._retries = Backoff(_FIRST_RETRY_AFTER_LEADER_LOSS, state.timeouts.election_min)
 
     def on_timeout_now(self, sender: str, message: Message) -> None:
-        """Campaign without a pre-vote, because the leader is transferring its leadership."""
+        """Handle the leader's request to take over. This peer will then campaign without a pre-vote."""
         if sender == self._state.leader:
             self._transfer_term = message["term"]
 
     def election_is_due(self) -> bool:
-        """Return whether to start an election now. When the deadline has passed, this begins a pre-vote."""
+        """Return whether to start an election now. As a side effect, begin a pre-vote if the deadline has passed."""
         state = self._state
         if now() >= self.deadline:
             self._on_timeout()
@@ -102,7 +102,8 @@ class ElectionTimer:
             state.send_to_voters(
                 {"type": "pre_vote", "round": self._round, "last_log_term": last_term, "last_log_index": last_index}
             )
-        # A leader that steps down stays connected and announces nothing, so a long silence is the only sign.
+        # A leader that steps down stays connected and does not announce it. So assume that a leader has stepped down if
+        # it has been silent for a long time.
         if now() - self._leader_heard_at > state.timeouts.idle_connection:
             state.set_leader(None)
 
@@ -110,7 +111,8 @@ class ElectionTimer:
         state = self._state
         if not state.is_voter or state.journal.recovering:
             return False
-        # If an outdated configuration lists this peer as the only voter, no other voter could prevent a wrong election.
+        # If an outdated configuration lists this peer as the only voter, the peer would elect itself without asking the
+        # real voters.
         return not (state.is_only_voter and state.has_outdated_configuration)
 
     def on_pre_vote(self, sender: str, message: Message) -> None:
@@ -122,7 +124,8 @@ class ElectionTimer:
         if (message["last_log_term"], message["last_log_index"]) >= state.journal.last_position:
             state.send(sender, {"type": "pre_vote_granted", "round": message["round"]})
         elif self._retries is not None and not self._pre_votes:
-            self.deadline = now()  # The sender's log is too old to win, so campaign without waiting.
+            # The sender's log is too old to win, so start this peer's own pre-vote now.
+            self.deadline = now()
 
     def on_pre_vote_granted(self, sender: str, message: Message) -> None:
         """Count a pre-vote of the current round."""

@@ -1,12 +1,12 @@
-"""The leader's side of Raft replication: which followers the library PySyncObj may send to, and when.
+"""The leader's side of Raft replication: decides when the library PySyncObj sends to each follower.
 
 On its own, the library sends every follower the whole rest of the log with each heartbeat, including entries that are
 still in flight. This module limits the unacknowledged bytes for each follower (the *window*), as etcd's `Progress` and
 `Inflights` do.
 
-*Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members). No
-commit waits for observers, so they share a fixed budget of messages per second. When there are many writes, each of
-their messages carries more entries. A *tick* is one pass in which the node does its pending work.
+*Prompt* followers, such as voters, get each entry at once. *Paced* followers are the observers (non-voting members).
+Commits do not depend on observers, so all observers share a fixed budget of messages per second. When there are many
+writes, each message to an observer carries more entries. A *tick* is one pass in which this peer does its pending work.
 """
 
 from __future__ import annotations
@@ -25,15 +25,19 @@ from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 WINDOW_BYTES: Final = 512 * 1024
 """A follower gets no more entries while this many bytes are unacknowledged."""
 CONCURRENT_SNAPSHOTS: Final = 4
-"""The most snapshots in flight at a time.
+"""The maximum number of snapshots in flight at a time.
 
 The library emits a whole snapshot at once, so this limit bounds the leader's memory when many observers lag.
 """
 OBSERVER_HEARTBEAT_FACTOR: Final = 5
-"""Observers never campaign, so they need only every fifth heartbeat."""
+"""The heartbeat interval for observers, as a multiple of the normal one. It can be long because they never campaign."""
 _TICK_INTERVAL_WITHOUT_FOLLOWERS: Final = 1.0
+"""The seconds by which the heartbeat tick is postponed when there are no prompt followers."""
 _ENTRY_OVERHEAD: Final = 16
-"""Approximate bytes of index, term and framing for each entry, so that empty entries also fill the window."""
+"""The approximate size in bytes of an entry's index, term and framing.
+
+It is added to each payload size, so that even empty entries count towards the window.
+"""
 
 
 class _InFlightMessage(NamedTuple):
@@ -46,9 +50,12 @@ class Progress:
     """The leader's knowledge of one follower."""
 
     attempt: int
-    """A number that changes whenever the leader rewinds `sent_index`. Rejections from earlier attempts are ignored."""
+    """The ID of the current attempt to replicate to this follower.
+
+    A new attempt begins whenever the leader resets `sent_index`. Rejections from earlier attempts are ignored.
+    """
     sent_index: int
-    """The index of the last entry sent. The library's next index is always this plus one."""
+    """The index of the last entry sent. The library's next index for this follower is always `sent_index + 1`."""
     match_index: int = 0
     """The highest index that the follower has acknowledged."""
     counted_index: int = 0
@@ -58,7 +65,7 @@ class Progress:
     sent_commit_index: int = 0
     sent_at: float = LONG_AGO
     snapshot_index: int = 0
-    """The last index of the snapshot sent in this attempt, or 0."""
+    """The index of the last entry in the snapshot that was sent in this attempt, or 0 if none was sent."""
     in_flight: deque[_InFlightMessage] = field(default_factory=deque)
     """The messages that the follower has not acknowledged yet, oldest first."""
     in_flight_bytes: int = 0
@@ -78,9 +85,12 @@ class FlowControl:
         """Followers that get a message in the next tick, even if they are observers."""
         self._heartbeat_at = LONG_AGO
         self._deferred_commit_index = 0
+        """The commit index that the previous tick saw, which may now be announced to the prompt followers."""
         self._observer_heartbeat_at = LONG_AGO
         self._observer_budget_at = LONG_AGO
+        """The earliest time at which the message budget allows another round of messages to the observers."""
         self._observer_commit_index = 0
+        """The commit index at the time of the last round of messages to the observers."""
 
     # The set of followers
 
@@ -109,7 +119,7 @@ class FlowControl:
             self._restart(name, next_index, match_index=0)
 
     def restore_library_progress(self) -> None:
-        """Restore the followers' next indexes, which the library discards whenever a peer gains or loses its vote."""
+        """Restore the next index of each follower that became or ceased to be a voter. The library has reset it."""
         library = self._state.library
         for name in library.take_reset_followers():
             if name in self.progress:
@@ -161,7 +171,8 @@ class FlowControl:
         progress.match_index = max(progress.match_index, index)
         self.highest_acknowledged[name] = max(self.highest_acknowledged.get(name, 0), index)
         if name in self._membership.prompt_followers:
-            self._count(name, progress)  # Even without progress, this shows the library that the follower is alive.
+            # Even a repeated acknowledgment tells the library that the follower is alive.
+            self._count(name, progress)
             state.owner.wake()
 
     def count_acknowledgments(self) -> None:
@@ -177,15 +188,15 @@ class FlowControl:
         index = corrections.countable_index(self._state.journal, progress.match_index)
         library.deliver(name, {"type": "next_node_idx", "next_node_idx": index + 1, "reset": False, "success": True})
         if index > progress.counted_index and index != progress.sent_index:
-            # The library has moved its next index back to the acknowledged entry, and would resend the entries in
-            # flight.
+            # The acknowledgment made the library reset its next index to `index + 1`. Undo that, or the library would
+            # resend the entries in flight.
             library.set_next_index(name, progress.sent_index + 1)
         progress.counted_index = index
 
     # Sending
 
     def next_send_at(self) -> float:
-        """Return when `replicate` next has something to send if nothing else happens."""
+        """Return the time at which `replicate` must next be called, unless an event requires it sooner."""
         heartbeat_at = self._heartbeat_at
         if not self._membership.prompt_followers:
             heartbeat_at += _TICK_INTERVAL_WITHOUT_FOLLOWERS
@@ -220,14 +231,16 @@ class FlowControl:
 
     def _due_prompt_followers(self, current_time: float) -> list[str]:
         state = self._state
-        silent_since = LONG_AGO
+        # A follower needs a heartbeat if nothing was sent to it after this time.
+        heartbeat_cutoff = LONG_AGO
         if current_time >= self._heartbeat_at:
             self._heartbeat_at = current_time + state.timeouts.heartbeat
-            silent_since = current_time - state.timeouts.heartbeat / 2
+            heartbeat_cutoff = current_time - state.timeouts.heartbeat / 2
         last_index = state.journal.last_index
         commit_index = state.library.commit_index
-        # A new commit index is announced one turn of the event loop later. Callers that were just answered often send
-        # their next command in that turn, and then one message carries both the command and the commit index.
+        # A new commit index is announced one iteration of the event loop later. A client whose command was just
+        # committed often submits its next command in that iteration. One message then carries both the new command and
+        # the commit index.
         should_announce_commit = commit_index == self._deferred_commit_index
         if not should_announce_commit and self._membership.prompt_followers:
             self._deferred_commit_index = commit_index
@@ -237,7 +250,7 @@ class FlowControl:
             progress = self.progress[name]
             lacks_commit = should_announce_commit and progress.sent_commit_index < commit_index
             lacks_entries = progress.sent_index < last_index and not self._must_wait(progress)
-            if lacks_entries or lacks_commit or progress.sent_at <= silent_since:
+            if lacks_entries or lacks_commit or progress.sent_at <= heartbeat_cutoff:
                 due_followers.append(name)
         return due_followers
 
@@ -291,8 +304,7 @@ class FlowControl:
     def _bare_heartbeat(self, progress: Progress) -> Message:
         """Return a heartbeat without entries.
 
-        The heartbeat names the last entry in flight as its predecessor, so a follower that missed that entry rejects
-        the heartbeat.
+        `prevLogIdx` is the last entry in flight, so a follower that missed that entry rejects the heartbeat.
         """
         return {
             "type": "append_entries",
@@ -311,7 +323,8 @@ class FlowControl:
         _record_in_flight(progress, snapshot.index, snapshot.term, len(data))
         progress.snapshot_index = snapshot.index
         if is_last:
-            # The library would continue at the start of its log, which keeps some entries from before the snapshot.
+            # Continue after the snapshot. The library would continue at the start of the leader's log, which still
+            # holds some entries that the snapshot includes.
             self._state.library.set_next_index(name, snapshot.index + 1)
 
     def _send(self, name: str, progress: Progress, message: Message, current_time: float) -> None:

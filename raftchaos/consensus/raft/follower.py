@@ -13,7 +13,7 @@ from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 
 
 class Follower:
-    """Handles the messages of the current term's leader."""
+    """Handles the messages from the leader of the current term."""
 
     def __init__(self, state: RaftState, snapshots: Snapshots) -> None:
         self._state = state
@@ -21,13 +21,13 @@ class Follower:
         self.leader_commit_index = 0
         """The highest commit index that a leader has reported. This peer's own commit index may be lower."""
         self._verified_index = 0
-        """The log is known to match the current leader's up to this index."""
+        """The index up to which this peer's log is known to match the current leader's log."""
         self._acknowledged_index = 0
         self._acknowledged_at = LONG_AGO
         self._reply_owed = False
 
     def reset(self) -> None:
-        """Forget the exchange with the leader, because the term or the connection has changed."""
+        """Forget what was verified and acknowledged, because the term or the connection to the leader has changed."""
         self._verified_index = 0
         self._acknowledged_index = 0
         self._acknowledged_at = LONG_AGO
@@ -39,6 +39,7 @@ class Follower:
         A rejection is sent at once. An acknowledgment is sent later, by `acknowledge`.
         """
         self.leader_commit_index = max(self.leader_commit_index, message["commit_index"])
+        # A message with the key "serialized" is a snapshot chunk. Stop here unless the snapshot is complete.
         if "serialized" in message and not self._snapshots.receive_chunk(leader, message):
             self._reply_owed = True
             return
@@ -85,6 +86,7 @@ class Follower:
             "next_node_idx": index + 1,
             "success": True,
             "reset": False,
+            # The leader reads this field only in rejections.
             "attempt": 0,
             "recovering": state.journal.recovering,
         }

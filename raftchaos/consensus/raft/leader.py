@@ -1,4 +1,4 @@
-"""Admission control and leadership transfer: which new entries a Raft leader accepts, and when it hands over.
+"""Admission control and leadership transfer: which new entries a Raft leader accepts, and when it gives up leading.
 
 "The library" is PySyncObj. It queues new entries, and appends them to the log in its next *tick* (one pass over its
 pending work).
@@ -22,7 +22,10 @@ logger = logging.getLogger(__name__)
 MAX_UNCOMMITTED_ENTRIES: Final = 4 * limits.MAX_PROPOSALS_IN_FLIGHT
 MAX_UNCOMMITTED_BYTES: Final = limits.LOG_BYTES_BEFORE_SNAPSHOT // 2
 DISK_STALL_SECONDS: Final = 5.0
-"""Seconds that a leader waits for one sync of its log before it hands over. Busy disks often take a second or two."""
+"""The seconds that a leader waits for its log to be synced to disk before it transfers the leadership.
+
+A busy disk often needs a second or two for one sync.
+"""
 
 
 class Leader:
@@ -32,7 +35,7 @@ class Leader:
         self._state = state
         self._flow_control = flow_control
         self.queued_entries = 0
-        """Accepted entries that the library will append in its next tick."""
+        """The number of accepted entries that the library will append in its next tick."""
         self._uncommitted_bytes = 0
         self._change_queued = False
         self._stable_index = 0
@@ -53,7 +56,7 @@ class Leader:
             self._uncommitted_bytes = state.journal.size_after(state.library.commit_index)
 
     def admit(self, size_bytes: int) -> bool:
-        """Reserve space for an entry, or return False if the entry must not be appended now.
+        """Reserve space for an entry and return True, or return False if the entry must not be appended now.
 
         A leader that is not connected to a majority accepts nothing, so that its callers know for certain that their
         writes did not happen.
@@ -64,7 +67,7 @@ class Leader:
         uncommitted_entries = state.journal.last_index + self.queued_entries - state.library.commit_index
         if uncommitted_entries >= MAX_UNCOMMITTED_ENTRIES or self._uncommitted_bytes >= MAX_UNCOMMITTED_BYTES:
             return False
-        # Counting the voters once for each batch is enough, because a batch is appended as a whole.
+        # Check for a majority only at the first queued entry, because all queued entries are appended together.
         if self.queued_entries == 0 and len(state.available_voters()) < state.configuration.majority:
             return False
         self.queued_entries += 1
@@ -76,7 +79,11 @@ class Leader:
 
     @property
     def can_change_members(self) -> bool:
-        """Whether this peer leads, has committed an entry of its term, and has no other change in progress."""
+        """Whether a membership change may begin.
+
+        This peer must be the leader and must have committed an entry in its current term. No other membership change
+        and no leadership transfer may be in progress.
+        """
         if self._change_queued or self._transfer_target is not None:
             return False
         return self._state.leader_ready and corrections.previous_change_is_committed(self._state)
@@ -90,7 +97,8 @@ class Leader:
         state = self._state
         if not self.can_change_members:
             raise Refused("another membership change is in progress", hint="wait a moment and try again")
-        # The library counts a leader towards every majority, so a leader has to hand over before it is removed.
+        # The library counts a leader towards every majority, so a leader must transfer the leadership before it is
+        # removed.
         assert change.name != state.name
         self._change_queued = True
         self.queued_entries += 1
@@ -119,7 +127,7 @@ class Leader:
         self._transfer_target = None
 
     def continue_transfer(self) -> None:
-        """Ask the chosen voter to campaign as soon as it has every entry."""
+        """Ask the successor to campaign, if a transfer is in progress and the successor has every entry."""
         if self._transfer_target is None or self._transfer_requested or self.queued_entries:
             return
         outgoing = self._state.library.transfer_leadership(self._transfer_target)
@@ -140,6 +148,6 @@ class Leader:
             logger.warning(
                 "the log has not been synced for %g s: asking %s to take over", DISK_STALL_SECONDS, successor
             )
-            # The message bypasses the library, which would refuse the transfer: it cannot know that the successor has
-            # the entries that this leader has not synced.
+            # Send the message directly, because the library would refuse the transfer. The library receives
+            # acknowledgments only for entries that this leader has synced, so the successor appears to lag.
             state.send(successor, {"type": "timeout_now"})

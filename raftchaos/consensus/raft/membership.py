@@ -19,12 +19,15 @@ from raftchaos.consensus.pysyncobj_adapter import now
 from raftchaos.consensus.raft.state import RaftState
 
 _REMOVAL_NOTICE_ELECTION_TIMEOUTS: Final = 4
-"""The number of election timeouts for which a leader tries to notify a removed peer.
+"""The longest time that a leader tries to notify a removed peer, measured in election timeouts.
 
 After that, the removed peer's connections are refused.
 """
 _REMOVAL_NOTICE_HEARTBEATS: Final = 3
-"""The number of heartbeats for which a removed peer stays connected to learn that its removal is committed."""
+"""The time that a removed peer stays connected after its removal is committed, measured in heartbeat intervals.
+
+The delay lets the peer learn of the commit.
+"""
 
 
 @dataclass(slots=True)
@@ -43,8 +46,9 @@ class Membership:
         self.prompt_followers: tuple[str, ...] = ()
         """The peers that get each entry at once: the other voters, learners and removed peers."""
         self.paced_followers: tuple[str, ...] = ()
-        """The remaining observers, whose messages are rate-limited."""
+        """The observers that are not prompt followers. Messages to them are rate-limited."""
         self.learners: dict[str, str] = {}
+        """The learners' addresses by name."""
         self.removed_peers: dict[str, _RemovedPeer] = {}
         self._configuration: Configuration | None = None
         self._addresses: dict[str, str] = {}
@@ -54,14 +58,15 @@ class Membership:
     def voters(self) -> dict[str, str]:
         """The voters' addresses by name.
 
-        While the log of a joining peer names no members yet, these are the peers that it was told to contact.
+        A joining peer has no members in its log at first. Until it has, this returns the initial peers that were stored
+        in its journal.
         """
         configuration = self._state.configuration
         return dict(configuration.voters if configuration.index else self._state.journal.initial_peers)
 
     @property
     def removal_committed(self) -> bool:
-        """Whether this peer was a member and its log holds its committed removal."""
+        """Whether this peer used to be a member, and the log entry that removed it is committed."""
         configuration = self._state.configuration
         is_committed = configuration.index <= self._state.library.commit_index
         return self._was_member and self._state.name not in configuration and is_committed
@@ -84,9 +89,9 @@ class Membership:
         state.owner.on_status_change()
 
     def add_learner(self, name: str, address: str) -> None:
-        """Send the log promptly to a peer that is about to become a member, or to an observer about to be promoted."""
+        """Treat a future member, or an observer that is about to be promoted, as a learner."""
         if self.removed_peers.pop(name, None) is not None:
-            self._update()  # The name is being reused, so the old peer's connection and progress must go first.
+            self._update()  # The name is being reused, so first drop the old peer's connection and progress.
         self.learners[name] = address
         self._update()
 
@@ -102,7 +107,11 @@ class Membership:
         self._update()
 
     def disconnect_removed_peers(self, match_index: Callable[[str], int]) -> None:
-        """Drop the removed peers that know of their removal or have not been reached in time."""
+        """Drop each removed peer once it knows of its removal, or once the time for notifying it has run out.
+
+        Args:
+            match_index: Returns the highest log index that the named peer has acknowledged.
+        """
         state = self._state
         for name, peer in list(self.removed_peers.items()):
             if peer.removal_index <= min(state.library.commit_index, match_index(name)):
@@ -123,7 +132,8 @@ class Membership:
         for name in sorted(self._addresses.keys() - addresses.keys()):
             state.network.remove_peer(name)
         for name, address in sorted(addresses.items()):
-            # The network may have learned a newer address, so overwrite it only if the log's address has changed.
+            # The network layer may know a newer address than the log does. So pass on the log's address only when it
+            # has changed.
             if self._addresses.get(name) != address:
                 state.network.add_peer(name, address)
         self._addresses = addresses

@@ -1,8 +1,8 @@
 """The Raft node, which routes messages to PySyncObj and defines the order of work in a tick.
 
-A *tick* is one pass over all pending work. "The library" is the Raft implementation PySyncObj, and `corrections`
-enforces the rules of Raft that the library would break. The *journal* holds the log, the snapshot and the vote. The
-*owner* is the object that runs the node and holds the state machine.
+Each *peer* (raftchaos process) runs one node. A *tick* is one pass over all pending work. "The library" is the Raft
+implementation PySyncObj, and `corrections` enforces the rules of Raft that the library would break. The *journal* holds
+the log, the snapshot and the vote. The *owner* is the object that runs the node and holds the state machine.
 """
 
 from __future__ import annotations
@@ -35,10 +35,11 @@ _MESSAGES_WITHOUT_TICK = ("ping", "next_node_idx")
 
 
 class RaftNode:
-    """Runs PySyncObj for one peer. It is not thread-safe.
+    """Runs PySyncObj for one peer. This class is not thread-safe.
 
-    The owner calls `tick` once before the first message, after every `wake`, and at `next_tick_at`. An exception from
-    any method means that the node can no longer uphold Raft's guarantees, and it must not be used again.
+    The owner must call `tick` once before the first message, whenever the node has called `owner.wake`, and at the time
+    that `next_tick_at` returns. After an exception from any method, the node can no longer uphold Raft's guarantees and
+    must not be used again.
     """
 
     def __init__(
@@ -52,7 +53,7 @@ class RaftNode:
         rng: random.Random,
         wall_clock: Callable[[], float],
     ) -> None:
-        """Continue from the journal. The owner's state machine must already hold the journal's snapshot."""
+        """Create a node from the journal's contents. The owner must already have restored the journal's snapshot."""
         state = RaftState(config.name, journal, network, owner, config.timeouts, rng)
         self.state = state
         self._wall_clock = wall_clock
@@ -86,6 +87,7 @@ class RaftNode:
         self._forwarding_attempts: dict[str, int] = {}
         """The attempt number of each queued command that may be forwarded to the leader, by request id."""
         self._catch_up_index: int | None = None
+        """The index that this peer must apply to be `caught_up`, or None until it has found a leader."""
         self._handlers: dict[str, Callable[[str, Message], None]] = {
             "append_entries": self._on_append_entries,
             "next_node_idx": self._on_next_node_idx,
@@ -97,9 +99,10 @@ class RaftNode:
             "ping": self.read_index.on_ping,
             "pong": self.read_index.on_pong,
             "last_acknowledged": self.recovery.on_last_acknowledged,
-            "later_term": lambda sender, message: None,  # This message only makes the node adopt its term.
+            # `_on_message_with_term` has already adopted the term.
+            "later_term": lambda sender, message: None,
         }
-        """The handlers of the messages that belong to a term."""
+        """The handlers of the message types that carry a term."""
         self.membership.follow_log()
 
     @property
@@ -118,7 +121,7 @@ class RaftNode:
             self._tick_as_follower_or_candidate()
         if state.is_leader:
             self._send_as_leader()
-        # The leader has sent its entries by now, so its own sync overlaps with those of its followers.
+        # A leader has already sent its entries, so it syncs them to disk in parallel with its followers.
         state.journal.flush()
         if not state.is_leader:
             self.follower.acknowledge()
@@ -140,10 +143,10 @@ class RaftNode:
 
     def _tick_as_follower_or_candidate(self) -> None:
         state = self.state
-        state.journal.flush()  # The leader is waiting for this sync, so it starts before entries are applied.
+        state.journal.flush()  # The leader is waiting for this sync, so start it before applying entries.
         self._run_library(state.library.tick)
         # If this peer is the only voter, the election ends with a blocking sync of the journal. That sync is impossible
-        # while the writer thread is busy, so the election has to wait.
+        # while the journal is writing in the background, so the election has to wait.
         if self.election_timer.election_is_due() and not (state.is_only_voter and state.journal.is_writing):
             self._run_library(state.library.start_election)
             corrections.sync_before_committing_alone(state)
@@ -163,14 +166,14 @@ class RaftNode:
         self._snapshots.request_if_due()
 
     def _send_tick_output(self, outgoing: Outgoing) -> None:
-        commands_per_leader: dict[str, list[Message]] = {}
+        commands_by_leader: dict[str, list[Message]] = {}
         for recipient, message in outgoing:
             if message["type"] != "apply_command":
                 self.state.send(recipient, message)
             elif (attempt := self._forwarding_attempt(message["command"])) is not None:
-                commands_per_leader.setdefault(recipient, []).append({**message, "attempt": attempt})
+                commands_by_leader.setdefault(recipient, []).append({**message, "attempt": attempt})
         # Sent together, the commands cost one system call, and the leader syncs them as one batch.
-        for leader, messages in commands_per_leader.items():
+        for leader, messages in commands_by_leader.items():
             self.state.network.send(leader, *messages)
 
     def _send_as_leader(self) -> None:
@@ -229,7 +232,7 @@ class RaftNode:
     # Commands
 
     def append_command(self, request_id: str, command: bytes) -> bool:
-        """Append a command as the leader, stamped with its wall clock. Return False if it was rejected."""
+        """Append a command as the leader, with the current wall-clock time. Return False on rejection."""
         if not self.leader.admit(len(command)):
             return False
         self._commands.apply_command(request_id, self._wall_ms(), command)
@@ -249,14 +252,18 @@ class RaftNode:
     def _forwarding_attempt(self, payload: bytes) -> int | None:
         """Return the attempt number with which to forward a queued entry, or None if the entry must not be forwarded.
 
-        A leader that has just been deposed may still have leader-only commands and membership changes in the queue.
+        Only entries in `_forwarding_attempts` are forwarded. If this peer has just been deposed, its queue may also
+        hold commands and membership changes that it accepted as the leader.
         """
         if not payload.startswith(CALL):
             return None
         return self._forwarding_attempts.pop(Call.decode(payload).request_id, None)
 
     def _on_forwarded_command(self, sender: str, message: Message) -> None:
-        """Queue another peer's command. Only a refusal gets a reply: the sender sees an accepted command in the log."""
+        """Queue a command that another peer has forwarded, or reply with a refusal.
+
+        An accepted command needs no reply, because the sender will see it in the log.
+        """
         call = Call.decode(message["command"])
         is_within_limits = (
             len(call.command) <= limits.MAX_COMMAND_BYTES and 0 < len(call.request_id) <= limits.MAX_REQUEST_ID_LENGTH
@@ -330,8 +337,8 @@ class RaftNode:
     def _on_append_entries(self, leader: str, message: Message) -> None:
         state = self.state
         if state.role is Role.CANDIDATE:
-            # The library would step down by itself on this message. An empty heartbeat makes it step down first, so
-            # that the follower's state can be reset before the real message is handled.
+            # The library would step down while handling this message. Deliver an empty heartbeat to make it step down
+            # earlier, so that `self.follower` is reset before the real message is handled.
             heartbeat = {"type": "append_entries", "term": state.term, "commit_index": 0}
             state.library.deliver(leader, heartbeat)
             self._handle_role_change()
@@ -347,8 +354,8 @@ class RaftNode:
         self.flow_control.on_reply(follower, message)
 
     def _on_request_vote(self, candidate: str, message: Message) -> None:
-        # Even an observer (a non-voting member) votes when asked, because the candidate may know of a promotion that
-        # this peer has not received yet.
+        # Even an observer (a non-voting member) votes when asked. It may have been promoted to a voter by a log entry
+        # that the candidate has but this peer has not received yet.
         state = self.state
         if state.journal.recovering:
             return
