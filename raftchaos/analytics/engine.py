@@ -1,11 +1,12 @@
 """`AdvancedAnalyticsEngine`, the facade for anomalies, trends, forecasts, impact and health of one recording.
 
-A *recording* (`ChaosAnalytics`) stores the metrics. This module selects the time range and the *step* (the seconds per
-value) to read, and passes the resulting series to the statistical packages.
+A *recording* (`ChaosAnalytics`) stores the metrics at several resolutions, and keeps the finer ones for a shorter time.
+This module selects the time range and the *step* (the seconds per value) to read, and passes the resulting series to
+the subpackages that do the statistics.
 
-An *insight* is a forecast for half an hour ahead with a recommendation. It becomes *due* once that half hour has passed
-and the actual value is known. A *task* is one execution of a chaos experiment, and its *impact* is the change in
-latency and errors that its faults caused.
+An *insight* is a forecast for half an hour ahead, together with a recommendation. It is *pending* until that half hour
+has passed and the actual value is known, and is then *due*. A *task* is one execution of a chaos experiment, and its
+*impact* is the change in latency and errors that its faults caused.
 """
 
 from __future__ import annotations
@@ -63,9 +64,9 @@ MIN_FORECAST_MINUTES: Final = 30
 HORIZON_MINUTES: Final = 30
 """The horizon of insights, and the default horizon of forecasts."""
 MAX_INSIGHTS: Final = 500
-"""At most this many pending insights are kept, and as many due ones."""
+"""The maximum number of pending insights that are kept. The same limit applies separately to due insights."""
 COMPONENT_STEP: Final = 300
-"""Seconds per step of `latest_components`. The step is fixed, because counts are reported per step."""
+"""Seconds per step of `latest_components`. It is fixed, since a count per step would change with the step's length."""
 MAX_CACHED_MODELS: Final = 32
 """The size of the model cache, which has one entry per metric and horizon."""
 LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
@@ -93,20 +94,21 @@ class AdvancedAnalyticsEngine:
     """
 
     def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
-        """Analyze the recording `analytics`. `node` names the node that made it, and appears in the results."""
+        """Analyze the recording `analytics`. `node` names the node that recorded it, for use in the results."""
         self.analytics = analytics
         self.control_groups = ControlGroups()
         """The last hour of request outcomes, split into requests that got a fault and those that did not."""
         self._incident_detector = IncidentDetector(analytics, node)
         self._models: dict[tuple[str, int], CachedModel] = {}
         self._usual_latency_ms = math.nan
-        self._usual_latency_minute = -1  # The minute, counted from the epoch, in which it was last computed.
+        # When the usual latency was last computed, in minutes since the epoch.
+        self._usual_latency_minute = -1
         self._pending_insights: list[Insight] = []
         self._due_insights: deque[Insight] = deque(maxlen=MAX_INSIGHTS)
         self.failures: dict[str, str] = {}
         """The error message of each metric whose latest forecast failed."""
         self.failure_counts = dict.fromkeys(FORECAST_FAILURE_REASONS, 0)
-        """The number of insights that failed or had to skip a model, by reason."""
+        """Counts of the insights that could not be generated and the models that could not be fitted, by reason."""
 
     def register_faults(self, faults: Iterable[KnownFault]) -> None:
         """Register active or past faults, so that the anomalies they explain count as expected.
@@ -179,9 +181,10 @@ class AdvancedAnalyticsEngine:
         return to_decomposition(metric, decompose(series, periods_in_steps(periods, step)))
 
     def latest_components(self) -> dict[str, LatestComponents]:
-        """Decompose the last week of each metric in `FORECAST_METRICS`, and return its latest five minutes.
+        """Decompose the last week of each metric in `FORECAST_METRICS`, and return the components of the last step.
 
-        A metric is left out if it is too short, has too many gaps, or has no reading in these five minutes.
+        A step lasts five minutes. A metric is left out if its series is too short, has too many gaps, or has no reading
+        in the last step.
         """
         end = self.analytics.complete_until(COMPONENT_STEP)
         latest = {}
@@ -211,10 +214,10 @@ class AdvancedAnalyticsEngine:
         return to_forecast(metric, cached.model, prediction, value_bounds(metric))
 
     def generate_insights(self) -> list[Insight]:
-        """Forecast the most important metrics half an hour ahead, and return the most urgent insights first.
+        """Forecast the metrics in `FORECAST_METRICS` half an hour ahead, and return the insights, most urgent first.
 
         Metrics with too little data are omitted, and `failures` gives the reason. Each insight is stored. Once it is
-        due, `insights` reports how accurate it was.
+        due, the `insights` method reports how accurate it was.
         """
         self._evaluate_due_insights()
         new_insights = []
@@ -258,13 +261,13 @@ class AdvancedAnalyticsEngine:
         """Estimate the impact on `metrics` of a task whose faults were active from `start` to `end`.
 
         If the faults applied to only a random sample of the requests, that sample is compared with the remaining
-        requests (the control group). Otherwise the time of the faults is compared with a baseline before and after it.
-        Each part of the baseline is as long as the faults lasted, but at least ten minutes. The step is five or ten
-        seconds, unless only coarser data is still stored.
+        requests (the control group). Otherwise the period of the faults is compared with a baseline, which consists of
+        one period before the faults and one after them. Each baseline period is as long as the faults lasted, but at
+        least ten minutes. The step is five or ten seconds, unless only coarser data is still stored.
 
-        Times with other faults are excluded from the comparison. The other faults are those in the recording, plus the
-        intervals in `faults`, which come from other nodes. A metric is omitted if it has no readings in the baseline,
-        or none during the task's faults.
+        Times at which unrelated faults were active are excluded from the comparison. These times come from the
+        recording and from the `faults` argument, which lists the intervals of faults on other nodes. A metric is
+        omitted if it has no readings in the baseline, or none during the task's faults.
         """
         groups = self.control_groups.between(start, end)
         if groups is not None:
@@ -278,10 +281,10 @@ class AdvancedAnalyticsEngine:
     def impact_window(self, start: float, end: float, faults: Iterable[TimeRange]) -> ImpactWindow:
         """Choose the range and the step for estimating the impact of faults from `start` to `end`."""
         disturbances = find_disturbances(
-            [*self._fault_intervals(), *((first, last) for first, last in faults)], start, end
+            [*self._fault_intervals(), *((fault_start, fault_end) for fault_start, fault_end in faults)], start, end
         )
         stored_step = self.finest_step(start - max(_MIN_BASELINE_SECONDS, end - start))
-        # A short task needs a finer step, so that it still contains whole steps.
+        # A short task needs a finer step, so that whole steps fit between its start and its end.
         step = max(5 if end - start < MINUTE else 10, stored_step)
         baseline_seconds = max(_MIN_BASELINE_SECONDS, end - start, _MIN_BASELINE_STEPS * step)
         ring_size = next(ring.size for ring in RESOLUTIONS if ring.step == stored_step)
@@ -295,10 +298,11 @@ class AdvancedAnalyticsEngine:
     # ---- Health
 
     def calculate_health_score(self) -> HealthScore | None:
-        """Return the health over the last five minutes, or None if nothing was recorded in them.
+        """Return the health score of the last five minutes, or None if nothing was recorded in that time.
 
-        The score (see `raftchaos.core.stats.health`) uses errors, latency, waiting time, saturation and anomalies.
-        A peer's own score also covers whether targets are reachable and whether faults could be reverted.
+        The score (see `raftchaos.core.stats.health`) uses errors, latency, the age of the oldest unanswered request,
+        resource saturation and anomalies. Unlike the score that a peer computes for itself, it does not cover whether
+        fault targets are reachable or whether faults could be reverted.
         """
         present = self.analytics.present
         usual_ms = self.usual_latency()
@@ -317,7 +321,7 @@ class AdvancedAnalyticsEngine:
             ),
         }
         if math.isnan(measurements["errors"]) and measurements["waiting"] >= limits.LATE_REQUEST_SECONDS:
-            measurements["availability"] = 0.0  # Requests arrived, but none has ended.
+            measurements["availability"] = 0.0  # Requests are waiting, but none has completed.
         known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
         if known_measurements:
             known_measurements["anomalies"] = self.max_severity(expected=False)
@@ -350,7 +354,9 @@ class AdvancedAnalyticsEngine:
         return cached
 
     def clamp_start(self, start: float, end: float) -> float:
-        """Move `start` forward to the start of the recording, so that a short recording is not read in coarse steps.
+        """Return `start`, or the beginning of the recording if that is later. The result is not moved past `end`.
+
+        Old data is kept only in coarse steps, so an earlier start would needlessly coarsen a short recording.
 
         Raises:
             UsageError: `start` or `end` is not a time in seconds since the epoch.
@@ -363,7 +369,7 @@ class AdvancedAnalyticsEngine:
         return next((ring.step for ring in RESOLUTIONS if age <= ring.step * ring.size + MINUTE), RESOLUTIONS[-1].step)
 
     def _forecast_history(self, metric: str) -> Series:
-        """Return the fault-free, completed minutes of the last two days. Raises UsageError if too few exist."""
+        """Return the completed, fault-free minutes of the last two days. Raise UsageError if there are too few."""
         end = self.analytics.complete_until(MINUTE)
         start = max(math.floor(self.analytics.start_time / MINUTE) * MINUTE, end - 2 * DAY)
         return require_forecast_history(
@@ -373,7 +379,7 @@ class AdvancedAnalyticsEngine:
     def mask_faults(self, metric: str, series: Series) -> Series:
         """Replace the readings that faults affected with gaps, so that a forecast does not learn from them.
 
-        Gauges are returned unchanged, because a disk that a fault has filled really is full.
+        Gauges, such as disk usage, are returned unchanged: even if a fault filled the disk, the space is really in use.
 
         Raises:
             UsageError: Faults affected more than a third of the readings, or they affected the latest reading, from
@@ -381,6 +387,7 @@ class AdvancedAnalyticsEngine:
         """
         if metric in GAUGES:
             return series
+        # These helpers ignore the faults within a given range. An empty range at infinity makes them use all faults.
         disturbances = find_disturbances(self._fault_intervals(), math.inf, math.inf)
         masked = mask_disturbances(series, disturbances, math.inf, math.inf)
         affected = np.isfinite(series.values) & np.isnan(masked.values)
@@ -424,15 +431,17 @@ class AdvancedAnalyticsEngine:
     def usual_latency(self) -> float:
         """Return the usual 95th percentile of latency in milliseconds, or NaN if it is unknown.
 
-        This is the median over the day before the health window, excluding times with faults.
+        This is the median over the day that ended `HEALTH_WINDOW_SECONDS` ago, excluding times with faults.
         """
         present = self.analytics.present
         minute = math.floor(present / MINUTE)
         if self._usual_latency_minute != minute:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
-            day = self.analytics.series("latency_p95", start, max(start, present - HEALTH_WINDOW_SECONDS), 5 * MINUTE)
+            latency_series = self.analytics.series(
+                "latency_p95", start, max(start, present - HEALTH_WINDOW_SECONDS), 5 * MINUTE
+            )
             undisturbed = mask_disturbances(
-                day, find_disturbances(self._fault_intervals(), math.inf, math.inf), math.inf, math.inf
+                latency_series, find_disturbances(self._fault_intervals(), math.inf, math.inf), math.inf, math.inf
             ).values
             finite = undisturbed[np.isfinite(undisturbed)]
             self._usual_latency_ms = float(np.median(finite)) if len(finite) else math.nan
@@ -466,7 +475,10 @@ def to_metric_series(series: Series, start: float) -> MetricSeries:
 def impacts_by_time(
     series_by_metric: Mapping[str, Series], start: float, end: float, disturbances: Sequence[TimeRange]
 ) -> list[Impact]:
-    """Estimate each metric's change from `start` to `end`, omitting metrics that lack readings for it."""
+    """Estimate each metric's impact by comparing the period from `start` to `end` with the time before and after it.
+
+    Times within `disturbances` are excluded from the baseline. A metric is omitted if it has too few readings.
+    """
     estimates = []
     for metric, series in series_by_metric.items():
         with contextlib.suppress(UsageError):

@@ -1,7 +1,8 @@
 """Runs the anomaly detectors once on each completed minute of a recording, and collects their incidents.
 
-A *recording* (`ChaosAnalytics`) stores the history of all metrics. A detector emits a *signal* for each anomalous step
-of time. Consecutive signals of the same kind form an *incident*, which the API calls an anomaly.
+A *recording* (`ChaosAnalytics`) stores the history of all metrics. A *step* is the time that one value covers: ten
+seconds for the cascade detector, and a minute for all others. A detector emits a *signal* for each anomalous step.
+Consecutive signals of the same kind form an *incident*, which the API calls an anomaly.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ MAX_BACKLOG_SECONDS: Final = 2 * 86_400
 """The recording keeps per-minute data for only this long, so older minutes cannot be analyzed."""
 REQUEST_EVENTS_METRIC: Final = "events.request"
 RESOURCE_LIMITS: Final = dict.fromkeys(EXHAUSTIBLE_RESOURCES, 100.0)
-"""The limit of each resource that can run out."""
+"""The limit, in percent, of each resource that can run out."""
 
 
 class IncidentDetector:
@@ -46,7 +47,8 @@ class IncidentDetector:
     - the host's resources;
     - the spread of errors from one endpoint to another.
 
-    The cluster's own events (`CLUSTER_EVENT_METRICS`) are excluded, because starting an experiment is not a spike.
+    Events of the raftchaos cluster itself (`CLUSTER_EVENT_METRICS`) are excluded, so that starting an experiment is not
+    reported as a spike.
     """
 
     def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
@@ -94,13 +96,14 @@ class IncidentDetector:
 
     def _analyze_minutes(self) -> Iterable[Anomaly]:
         start, end = self._take_pending_range(MINUTE)
-        # Analyze one hour at a time, because the recording caches the decompressed histograms of only 60 minutes.
+        # Analyze one hour at a time, because the recording's cache of decompressed latency histograms holds 60 minutes.
         while start < end:
             yield from self._analyze_hour(start, min(end, start + HOUR))
             start += HOUR
 
     def _analyze_hour(self, start: float, end: float) -> Iterable[Anomaly]:
         detectors = self._refresh_detectors()
+        # `whole` turns partly recorded minutes into gaps, since their counts would be too low.
         values_by_metric = {
             metric: self._analytics.series(metric, start, end, MINUTE, whole=metric in self._count_detectors).values
             for metric in detectors
@@ -150,7 +153,10 @@ class IncidentDetector:
         return {name: (detector.update, endpoint_by_metric.get(name, "")) for name, detector in detectors.items()}
 
     def _request_counts(self, start: float, end: float, step: int = MINUTE) -> dict[str, tuple[Floats, Floats]]:
-        """Return the failed and total requests per step, for all endpoints ("") and for each of the busiest."""
+        """Return the numbers of failed and total requests per step, by endpoint.
+
+        The keys are the busiest endpoints, and "" for the sum over all endpoints.
+        """
         if REQUEST_EVENTS_METRIC not in self._analytics.metrics():
             return {}
         counts = {}

@@ -1,13 +1,15 @@
 """Detects cascading failures from the order in which services degrade and from their lagged correlations.
 
-Each service reports a *degradation* at equal steps of time, such as its error ratio or the logarithm of its latency. A
-step is *degraded* if its robust z-score is above 6. The z-score is based on the median and the median absolute
-deviation of the service's history. The *onset* of a service is the first of two consecutive degraded steps.
+At each time step, every service reports a *degradation*: a measure of how badly it is doing, such as its error ratio or
+the logarithm of its latency. A step is *degraded* if the robust z-score of this value is above 6. The z-score is based
+on the median and the median absolute deviation of the service's history. The *onset* of a service is the first of two
+consecutive degraded steps.
 
-A degraded service is *linked* to its best-correlated *predecessor*, a service whose onset was at most 24 steps earlier.
-A link requires a Pearson correlation of at least 0.6 between the two standardized series, at a lag close to the
-difference of the onsets. A chain of three or more services is a cascade, and is reported as a path with its lags.
-Correlation does not prove causation, so the order of the onsets is part of the evidence.
+The *predecessors* of a degraded service are the services whose onset was at most 24 steps before its own. The service
+is *linked* to the predecessor with which it correlates best. A link requires a Pearson correlation of at least 0.6
+between the two standardized series, at a lag close to the time between the onsets. A chain of three or more linked
+services is a cascade, and is reported as a path with its lags. Correlation does not prove causation, so the order of
+the onsets is part of the evidence.
 """
 
 from __future__ import annotations
@@ -29,13 +31,18 @@ MIN_HISTORY_STEPS: Final = 30
 """The steps of history that a service needs before it can have an onset or be correlated."""
 ONSET_Z_SCORE: Final = 6.0
 MAX_LAG_STEPS: Final = 24
-"""The longest time between the onsets of linked services. An onset also expires after this many normal steps."""
+"""The longest time between the onsets of linked services.
+
+A service's onset is also cleared after this many consecutive steps that are not degraded.
+"""
 MIN_CORRELATION: Final = 0.6
 MIN_PATH_LENGTH: Final = 3
 CORRELATION_TOLERANCE: Final = 0.1
 """Among predecessors whose correlation is this close to the best, the one with the shortest lag is chosen."""
 CORRELATION_STEPS: Final = 60
+"""The number of latest steps over which correlations are computed."""
 BASELINE_REFRESH_STEPS: Final = 6
+"""The interval at which the median and the spread of a healthy service are recomputed."""
 MAX_SERVICES: Final = 500
 """At this limit, new services are ignored. A service is dropped after `HISTORY_STEPS` steps without a value."""
 _LAG_TOLERANCE_STEPS: Final = 2
@@ -77,7 +84,10 @@ class CascadeDetector:
         self._step_index = -1
 
     def update(self, time: float, degradation: Mapping[str, float]) -> Signal | None:
-        """Process the step that begins at `time`. A service that is missing or NaN keeps its previous value."""
+        """Process the step that begins at `time`.
+
+        `degradation` maps service names to values. If a service's value is missing or NaN, its previous value is used.
+        """
         self._step_index += 1
         has_new_onset = False
         self._services = {
@@ -122,7 +132,7 @@ class CascadeDetector:
         if (value - service.median) / service.spread > ONSET_Z_SCORE:
             if service.degraded_steps == 0:
                 service.degraded_since = self._step_index
-            # A value that was carried forward does not count, so one failure followed by silence is not an onset.
+            # A value that was carried forward is not counted, so one bad value followed by gaps is not an onset.
             if is_measured:
                 service.degraded_steps += 1
             service.normal_steps = 0
@@ -143,7 +153,7 @@ class CascadeDetector:
         """Return the longest chain of linked services, and the link of each service to its predecessor."""
         onsets = sorted((service.onset, name) for name, service in self._services.items() if service.onset is not None)
         links: dict[str, _Link] = {}
-        depth: dict[str, int] = {}
+        chain_lengths: dict[str, int] = {}
         standardized = {name: self._standardize(name) for _, name in onsets}
         for onset, name in onsets:
             candidates = [
@@ -152,23 +162,23 @@ class CascadeDetector:
                 if 0 < onset - candidate_onset <= MAX_LAG_STEPS
             ]
             candidate_links = _find_links(standardized, name, candidates)
-            depth[name] = 1
+            chain_lengths[name] = 1
             if candidate_links:
                 best_correlation = max(link.correlation for link in candidate_links)
                 best_links = [
                     link for link in candidate_links if link.correlation >= best_correlation - CORRELATION_TOLERANCE
                 ]
                 links[name] = min(best_links, key=lambda link: link.lag)
-                depth[name] = depth[links[name].predecessor] + 1
-        if not depth:
+                chain_lengths[name] = chain_lengths[links[name].predecessor] + 1
+        if not chain_lengths:
             return [], {}
-        path = [max(depth, key=lambda name: depth[name])]
+        path = [max(chain_lengths, key=lambda name: chain_lengths[name])]
         while path[0] in links:
             path.insert(0, links[path[0]].predecessor)
         return path, links
 
     def _standardize(self, name: str) -> Floats:
-        """Return a service's robust z-scores on a signed log scale, so that large failures do not dominate."""
+        """Return a service's robust z-scores on a signed log scale, so that extreme values do not dominate."""
         service = self._services[name]
         z_scores = (np.array(service.values) - service.median) / service.spread
         compressed: Floats = np.sign(z_scores) * np.log1p(np.abs(z_scores))
@@ -202,7 +212,7 @@ def _find_links(
 
     Args:
         standardized: The standardized history of each degraded service.
-        follower: The service whose predecessors are sought.
+        follower: The service for which to find links.
         candidates: The services with an earlier onset, each with the number of steps between the two onsets.
     """
     follower_window = standardized[follower][-CORRELATION_STEPS:]

@@ -1,14 +1,15 @@
 """Detects spikes and unexpected quiet in event counts, with a seasonal negative binomial model.
 
-The daily *profile* holds the usual count for each quarter hour of the day. The *level* is the ratio of the observed
-counts to the profile over the last two hours. The expected count of a minute is the profile times the level.
+The daily *profile* has one *bin* for each quarter hour of the day, which holds the usual count per minute. The *level*
+is the ratio of the observed counts to the profile over the last two hours. The expected count of a minute is the
+profile times the level.
 
-A sum of k minutes with mean M has the variance M + α_k M². Each k has its own *dispersion* α_k, because adjacent
-minutes are correlated. A Poisson model (α = 0) assumes independent events, and would raise alarms all day on
-overdispersed counts.
+A *window* consists of the last k minutes. If its expected total count is M, the variance of the total is M + α_k M².
+Each window length k has its own *dispersion* α_k, because adjacent minutes are correlated. A Poisson model (α = 0)
+assumes independent events, and would raise alarms all day on overdispersed counts.
 
-Before a count updates the model, it is clipped (winsorized) at four standard deviations, so that a spike does not widen
-the baseline.
+Before a count updates the model, it is clipped (winsorized) at four standard deviations, so that a spike does not
+inflate the model's estimates.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _CURRENT_MINUTES: Final = 3
 """The number of latest minutes that decide whether the anomaly in a longer window is still going on."""
 WARMUP_MINUTES: Final = 60
 MIN_SPIKE_EVENTS: Final = 10
-"""Fewer events are never a spike, however rare they are."""
+"""A window with fewer events than this is never a spike, however improbable its count is."""
 PROFILE_BINS: Final = 96
 """The daily profile has one bin per quarter hour."""
 _BIN_MINUTES: Final = 15
@@ -45,16 +46,16 @@ DAY_MINUTES: Final = 1_440
 LEVEL_MINUTES: Final = 120.0
 """The time constant of the level's exponentially weighted average."""
 FIRST_DAY_LEVEL_MINUTES: Final = 30.0
-"""The time constant on the first day, when there is no profile and the level must follow the time of day."""
+"""The level's time constant on the first day. There is no profile yet, so the level must track the daily cycle."""
 PROFILE_DAYS: Final = 7.0
-"""The time constant of the profile."""
+"""The time constant of the profile's exponentially weighted averages."""
 DISPERSION_MINUTES: Final = 1_440.0
-"""The time constant of the dispersions."""
+"""The time constant of the exponentially weighted sums from which the dispersions are estimated."""
 MIN_OVERDISPERSION: Final = 1e-4
 """Below this value of α × mean, the Poisson distribution is used, since the incomplete beta function loses precision.
 """
 INTERPOLATION_VARIANCE_FACTOR: Final = 0.6
-"""Interpolating between two bins of the profile typically leaves this fraction of one bin's variance."""
+"""The typical variance of a value interpolated between two profile bins, relative to the variance of one bin."""
 DISPERSION_SAFETY_FACTOR: Final = 1.1
 """Estimated dispersions are multiplied by this, since real tails are heavier than the negative binomial's."""
 CLIP_DEVIATIONS: Final = 4.0
@@ -62,7 +63,7 @@ CLIP_DEVIATIONS: Final = 4.0
 _MAX_SQUARED_Z_SCORE: Final = 25
 """A window whose sum is more than five standard deviations from its mean does not update its dispersion."""
 _MIN_MEAN: Final = 1e-3
-"""Expected counts are kept positive, because they are used as divisors."""
+"""The lower bound on expected counts. They must be positive, because they are used as divisors."""
 
 
 def upper_tail(count: float, mean: float, alpha: float) -> float:
@@ -108,7 +109,8 @@ class CountDetector:
         # The level is the ratio of these two exponentially weighted sums.
         self._count_sum = 0.0
         self._profile_sum = 0.0
-        # For each window length, the weighted sums of the variance beyond Poisson's and of the squared mean.
+        # For each window length, two exponentially weighted sums: of the variance in excess of the Poisson variance,
+        # and of the squared mean.
         self._moments = dict.fromkeys(WINDOW_MINUTES, (0.0, 0.0))
 
     def update(self, time: float, count: float) -> Signal | None:
@@ -133,7 +135,7 @@ class CountDetector:
         return DISPERSION_SAFETY_FACTOR * max(0.0, extra_variance / squared_mean) if squared_mean > 0 else 0.0
 
     def _profile_variance(self, time: float) -> float:
-        """Return the relative variance of the profile at `time`, which is estimated from 15 minutes per day."""
+        """Return the relative variance of the profile's estimate at `time`. Each day gives a bin 15 observations."""
         days = min(self._days_observed[int(time // _BIN_SECONDS) % PROFILE_BINS], PROFILE_DAYS)
         if self._minutes < DAY_MINUTES or not days:
             return 0.0
@@ -160,7 +162,7 @@ class CountDetector:
         has_profile = self._minutes >= DAY_MINUTES
         profile_variance = self._profile_variance(time)
         lengths = WINDOW_MINUTES if has_profile else _FIRST_DAY_WINDOW_MINUTES
-        best: _CountWindow | None = None
+        most_significant: _CountWindow | None = None
         for length in lengths:
             if length > len(counts):
                 break
@@ -176,16 +178,20 @@ class CountDetector:
                 relative_p_value = lower_tail(total, mean, alpha) / QUIET_P_VALUE
             else:
                 continue
-            is_most_significant = relative_p_value < (1 if best is None else best.relative_p_value)
+            is_most_significant = relative_p_value < (
+                1 if most_significant is None else most_significant.relative_p_value
+            )
             if is_most_significant and self._is_ongoing((total - mean) / mean, length):
-                best = _CountWindow(relative_p_value, anomaly_type, length, total, mean)
-        return None if best is None else self._signal(time, best)
+                most_significant = _CountWindow(relative_p_value, anomaly_type, length, total, mean)
+        return None if most_significant is None else self._signal(time, most_significant)
 
     def _is_ongoing(self, relative_deviation: float, length: int) -> bool:
-        """Return whether the latest minutes still show at least half of a window's relative deviation.
+        """Return whether the latest minutes still deviate at least half as much as the whole window does.
 
-        For a long quiet window, the latest minutes must also be significantly quiet on their own, because an hour
-        easily contains three low minutes by chance.
+        `relative_deviation` is the window's (total - expected) / expected, and `length` is its length in minutes.
+
+        For a long quiet window, the latest minutes must also be significantly quiet on their own, because three minutes
+        with low counts often occur by chance within an hour.
         """
         count = sum(list(self._counts)[-_CURRENT_MINUTES:])
         mean = sum(list(self._means)[-_CURRENT_MINUTES:])
@@ -214,19 +220,22 @@ class CountDetector:
     def _learn(self, time: float, count: float, mean: float) -> None:
         """Update the level and the profile with the clipped count, and the dispersions if the count is normal."""
         is_warming_up = self._minutes < WARMUP_MINUTES
-        deviation = math.sqrt(mean + self.dispersion(1) * mean * mean)
-        is_normal = is_warming_up or abs(count - mean) <= CLIP_DEVIATIONS * max(deviation, 1.0)
+        standard_deviation = math.sqrt(mean + self.dispersion(1) * mean * mean)
+        is_normal = is_warming_up or abs(count - mean) <= CLIP_DEVIATIONS * max(standard_deviation, 1.0)
         clipped = (
             count
             if is_warming_up
-            else min(max(count, mean - CLIP_DEVIATIONS * deviation), mean + CLIP_DEVIATIONS * deviation)
+            else min(
+                max(count, mean - CLIP_DEVIATIONS * standard_deviation), mean + CLIP_DEVIATIONS * standard_deviation
+            )
         )
         if is_normal and self._minutes >= WARMUP_MINUTES // 2:
             self._learn_dispersions()
 
         bin_index = int(time // _BIN_SECONDS) % PROFILE_BINS
         self._days_observed[bin_index] += 1 / _BIN_MINUTES
-        # After the first day, an abnormal minute gets only the small weight that it would have in a complete profile.
+        # After the first day, an abnormal minute is weighted as if its bin already had `PROFILE_DAYS` days of data. It
+        # therefore has little effect on a bin with less data.
         days = PROFILE_DAYS
         if is_normal or self._minutes < DAY_MINUTES:
             days = min(self._days_observed[bin_index], PROFILE_DAYS)

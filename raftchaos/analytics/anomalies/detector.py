@@ -4,15 +4,14 @@ A *reading* is one value of the metric. A *surprise* is -log10 of a tail probabi
 gets three surprises, one for each way of being unusual:
 
 - *season*: the reading is far from the median for this time of day, or for this time of week if the weekly median has
-  been more accurate. The last 2, 4 and 8 residuals are averaged, so a small lasting shift counts as much as a large
-  brief one.
+  been more accurate. The difference from that median is the *residual*. The last 2, 4 and 8 residuals are averaged, so
+  a small, lasting shift counts as much as a large, brief one.
 - *range*: the reading is outside the range of all earlier readings.
-- *novelty*: the last 2 and 3 readings, robustly scaled, are far from their nearest neighbor among the earlier
-  subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998).
+- *novelty*: the subsequences of the last 2 and the last 3 readings are far from their nearest neighbors among the
+  earlier subsequences (distance-based outliers: E. Knorr & R. Ng, VLDB 1998). The readings are robustly scaled first.
 
 An alarm is raised when the sum of the three surprises reaches a threshold, unless another alarm was raised shortly
-before. Each alarm also raises the threshold for a while, so that a permanent change is reported once instead of
-forever.
+before. Each alarm also increases the threshold for a while, so that a permanent change is reported only once.
 """
 
 from __future__ import annotations
@@ -45,13 +44,13 @@ class DetectorConfig:
     cooldown_readings: int = 60
     """The number of readings after an alarm during which no other is raised."""
     threshold_boost: float = 0.35
-    """The fraction by which an alarm raises the threshold."""
+    """The fraction by which an alarm increases the threshold. The increase is called the *boost*."""
     boost_decay_readings: float = 300.0
-    """The number of readings in which the threshold's increase decays to 1/e."""
+    """The number of readings after which the boost has decayed to 1/e of its size."""
     history_size: int = DEFAULT_HISTORY_SIZE
     """The number of past readings that are kept."""
     residual_windows: tuple[int, ...] = (2, 4, 8)
-    """The numbers of seasonal residuals to average."""
+    """The window lengths, in readings, over which seasonal residuals are averaged."""
     subsequence_lengths: tuple[int, ...] = (2, 3)
     """The lengths of the subsequences that are compared with earlier ones."""
 
@@ -67,10 +66,10 @@ class Surprises(NamedTuple):
 class SeasonalResidual:
     """Computes the difference between a reading and the seasonal median for its time.
 
-    The daily median covers this quarter hour and the two adjacent ones, with the last 30 readings of each. The weekly
-    median covers this hour of the week and the two adjacent ones, with 48 readings each. The weekly median is used
-    while its mean absolute error over about the last 2,000 readings is at least 10% smaller than the daily median's.
-    The residual is 0 until the daily median has 12 readings.
+    The daily median covers the reading's quarter hour of the day and the two adjacent quarter hours, with the last 30
+    readings of each. The weekly median covers the reading's hour of the week and the two adjacent hours, with the last
+    48 readings of each. The weekly median is used while its mean absolute error over about the last 2,000 readings is
+    at least 10% smaller than the daily median's. The residual is 0 until the daily median has 12 readings.
     """
 
     ERROR_DECAY_READINGS = 2_000
@@ -132,12 +131,12 @@ class NearestNeighborDistance:
         self._history = np.zeros(64)
         self._count = 0
         self._squares: deque[Floats] = deque(maxlen=max(lengths))
-        # Reusable rows for the squares and their sum, since allocation is slow.
+        # Reusable arrays for the squared differences and their sum, since allocation is slow.
         self._scratch = np.empty((max(lengths) + 1, 0))
         self._scratch_row = 0
 
     def __call__(self, value: float) -> list[float]:
-        """Add a value, and return the distance divided by √k for each k, or 0 where the history is too short.
+        """Add a value. Return the distance divided by √k for each k, or 0 where the history is too short.
 
         Each value is compared with the history only once. The squared distance between two subsequences is a sum of k
         squared differences. Only the difference of their last values is new; the other terms are reused from earlier
@@ -150,21 +149,23 @@ class NearestNeighborDistance:
         self._count += 1
         longest = self._longest
         squares = self._squared_differences(history[max(0, position - self._history_size) : position], value)
-        # The number of earlier subsequences of length 1. Each greater length has one fewer, since a candidate must not
-        # overlap the newest subsequence.
+        # A candidate is an earlier subsequence that does not overlap the newest one. This is the number of candidates
+        # of length 1. Each increase in length reduces the number by one.
         candidate_count = position - max(longest - 1, position - self._history_size)
         distances = []
-        total = squares
+        squared_distances = squares
         for length, terms in enumerate(self._squares, 1):
             count = candidate_count - length + 1
             stop = len(terms) - length + 1
             if count <= 0:
                 break
             terms = terms[stop - count : stop]
-            total = terms if length == 1 else np.add(total[:count], terms, out=self._scratch[longest, :count])
+            squared_distances = (
+                terms if length == 1 else np.add(squared_distances[:count], terms, out=self._scratch[longest, :count])
+            )
             if length in self._lengths:
                 # Looking up the minimum with argmin() is three times as fast as min().
-                distances.append(math.sqrt(total.item(total.argmin()) / length))
+                distances.append(math.sqrt(squared_distances.item(squared_distances.argmin()) / length))
         return distances + [0.0] * (len(self._lengths) - len(distances))
 
     def _squared_differences(self, history: Floats, value: float) -> Floats:
@@ -194,7 +195,7 @@ class Detector:
     """Scores readings one at a time, from 0 to 1. A score of `ALARM_SCORE` or more is an alarm.
 
     The score is 1 - 2^(-(S + R + N - B) / threshold), where S, R and N are the surprises for season, range and novelty,
-    and B is the boost that recent alarms added to the threshold. It depends only on the reading and its predecessors.
+    and B is the boost that recent alarms added to the threshold. A reading's score never depends on later readings.
     """
 
     def __init__(self, config: DetectorConfig | None = None) -> None:

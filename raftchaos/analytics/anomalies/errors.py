@@ -1,9 +1,11 @@
 """Detects error rates that are unusually or unacceptably high, with one-sided binomial tests.
 
-Given k errors among n requests in the last 1, 5 or 15 minutes and a usual error rate p, the p-value is
-P(Binomial(n, p) >= k). Errors come in clusters, so k and n are first divided by the design effect φ >= 1. The design
-effect is the mean of (k - n p)² / (n p (1 - p)) over normal minutes (the Rao-Scott correction: J. Rao & A. Scott,
-Annals of Statistics 12, 1984). A second test compares the rate with a fixed limit.
+The first test compares the error rate with the usual rate p. Given k errors among n requests in the last 1, 5 or 15
+minutes, the p-value is P(Binomial(n, p) >= k). Errors come in clusters, so k and n are first divided by the design
+effect φ >= 1. The design effect is the mean of the χ² value (k - n p)² / (n p (1 - p)) over the minutes without an
+anomaly (the Rao-Scott correction: J. Rao & A. Scott, Annals of Statistics 12, 1984).
+
+The second test compares the error rate with a fixed limit, `MAX_ACCEPTABLE_RATE`.
 """
 
 from __future__ import annotations
@@ -21,17 +23,17 @@ WINDOW_MINUTES: Final = (1, 5, 15)
 CURRENT_MINUTES: Final = 3
 """The number of latest minutes that decide whether the errors in a longer window are still going on."""
 P_VALUE_THRESHOLD: Final = 1e-6
-"""The p-value below which the error rate is higher than usual."""
+"""The error rate counts as higher than usual if the p-value is below this threshold."""
 MIN_REPORTED_RATE: Final = 0.01
-"""A lower error rate is never reported, however unusual it is."""
+"""An error rate below this value is never reported, however unusual it is."""
 MAX_ACCEPTABLE_RATE: Final = 0.1
-"""A higher error rate is reported even if it is usual."""
+"""An error rate above this limit is reported even if it is the usual rate."""
 LIMIT_P_VALUE_THRESHOLD: Final = 1e-3
-"""The p-value below which the error rate is higher than `MAX_ACCEPTABLE_RATE`."""
+"""The error rate counts as higher than `MAX_ACCEPTABLE_RATE` if the p-value is below this threshold."""
 WARMUP_MINUTES: Final = 30
 """The history needed for a comparison with the usual rate. The fixed limit applies from the first minute."""
 BASELINE_MINUTES: Final = 1_440.0
-"""The time constant of the exponentially weighted baseline."""
+"""The time constant of the baseline: the exponentially weighted estimates of the usual rate and the design effect."""
 MIN_USUAL_RATE: Final = 1e-4
 _ANOMALOUS_MINUTE_WEIGHT: Final = 0.1
 """Anomalous minutes still affect the baseline a little, so that a permanent change eventually becomes usual."""
@@ -47,7 +49,7 @@ def binomial_upper_tail(errors: float, requests: float, rate: float) -> float:
 
 
 def _sums(minutes: list[tuple[float, float]]) -> tuple[float, float]:
-    """Return the total errors and the total requests of some minutes."""
+    """Return the total errors and the total requests, given one (errors, requests) pair per minute."""
     return sum(errors for errors, _ in minutes), sum(requests for _, requests in minutes)
 
 
@@ -96,11 +98,11 @@ class ErrorRateDetector:
 
     def usual_rate(self) -> float:
         """Return the error rate of about the last day, but at least `MIN_USUAL_RATE`."""
-        # The half error and the extra request are the Jeffreys prior.
+        # Adding 0.5 errors and 1 request applies the Jeffreys prior.
         return max(MIN_USUAL_RATE, (self._errors + 0.5) / (self._requests + 1)) if self._minutes else MIN_USUAL_RATE
 
     def design_effect(self) -> float:
-        """Return the variance of the errors in normal minutes, relative to that of independent errors."""
+        """Return the variance of the error count in minutes without an anomaly, divided by the binomial variance."""
         return max(1.0, self._chi_squared / self._chi_squared_weight) if self._chi_squared_weight > 0 else 1.0
 
     def _test_window(self, minutes: int, usual_rate: float) -> _ErrorWindow:
@@ -111,7 +113,8 @@ class ErrorRateDetector:
         current_errors, current_requests = _sums(recent[-min(minutes, CURRENT_MINUTES) :])
         current_rate = current_errors / current_requests
 
-        # In both tests, the incident is over once the latest minutes show less than half of the window's increase.
+        # The errors must still be going on. The first test therefore requires the latest minutes to show at least half
+        # of the window's increase over the usual rate. The second requires at least half of the window's rate.
         p_value = 1.0
         is_elevated = self._minutes >= WARMUP_MINUTES and rate >= MIN_REPORTED_RATE and rate > usual_rate
         if is_elevated and current_rate - usual_rate >= (rate - usual_rate) / 2:

@@ -1,12 +1,13 @@
 """Predicts resource exhaustion by extrapolating a significant upward trend to the resource's limit.
 
-Windows of the last 20, 120 and 720 minutes are each reduced to about 40 means. Their trend is the Theil-Sen estimator,
-the median of the slopes between all pairs of points (H. Theil 1950; P. Sen, JASA 63, 1968). The trend is significant if
-Sen's 99.9% confidence interval lies above 0. A *crossing* is the predicted moment at which it reaches the limit.
+Windows of the last 20, 120 and 720 minutes are each reduced to about 40 points by averaging blocks of adjacent values.
+The slope of a window's trend is the Theil-Sen estimator, the median of the slopes between all pairs of points (H. Theil
+1950; P. Sen, JASA 63, 1968). The trend is significant if Sen's 99.9% confidence interval for the slope lies above 0. A
+*crossing* is the predicted moment at which the trend reaches the limit.
 
-A trend is extrapolated by at most the length of its window. The latest values must also be a new high: they must exceed
-all values from the last 24 hours that precede the window. A level that was reached before without harm, such as the
-peak of a heap's sawtooth, is therefore not reported.
+A trend is extrapolated by at most the length of its window. The latest values must also be a *new high*: they must
+exceed every value that is older than the window, going back 24 hours. A level that was reached before without harm,
+such as a heap's usual peak before garbage collection, is therefore not reported.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (20, 120, 720)
 TARGET_POINTS: Final = 40
-"""The approximate number of means to which a window is reduced."""
+"""The approximate number of points (block means) to which a window is reduced."""
 _MIN_POINTS: Final = 10
 Z_CRITICAL: Final = 3.29
 """The quantile of the normal distribution for a two-sided 99.9% interval."""
@@ -35,12 +36,15 @@ CONFIRMATION_MINUTES: Final = 3
 """A crossing must be predicted in this many consecutive minutes before it is reported."""
 DAY_MINUTES: Final = 1_440
 _MAX_RHO: Final = 0.9
-"""The cap on the lag-1 autocorrelation, which keeps the variance inflation finite."""
+"""The cap on the lag-1 autocorrelation ρ. It keeps the result of `_variance_inflation` finite."""
 
 
 @dataclass(frozen=True, slots=True)
 class Crossing:
-    """The seconds from the last value until a limit is reached: the estimate, and the bounds of its interval."""
+    """The time until a limit is reached, in seconds after the last value.
+
+    `seconds` is the estimate. `earliest` and `latest` are the bounds of its confidence interval.
+    """
 
     seconds: float
     earliest: float
@@ -61,17 +65,18 @@ def trend_crossing(series: Series, limit: float) -> Crossing | None:
     first, second = np.triu_indices(count, 1)
     slopes = np.sort((values[second] - values[first]) / (second - first)) / step
     slope = float(np.median(slopes))
-    level = float(np.median(values - slope * step * np.arange(count))) + slope * step * (count - 1)
-    # Sen's interval: n (n - 1) (2n + 5) / 18 is the variance of Kendall's S for independent values.
-    interval_ranks = Z_CRITICAL * math.sqrt(
+    fitted_last_value = float(np.median(values - slope * step * np.arange(count))) + slope * step * (count - 1)
+    # Sen's interval is derived from the variance of Kendall's S, the statistic of the Mann-Kendall trend test. For n
+    # independent values, that variance is n (n - 1) (2n + 5) / 18.
+    interval_width_in_ranks = Z_CRITICAL * math.sqrt(
         count * (count - 1) * (2 * count + 5) / 18 * _variance_inflation(values, slope * step)
     )
-    lower_rank = (len(slopes) - interval_ranks) / 2
+    lower_rank = (len(slopes) - interval_width_in_ranks) / 2
     if lower_rank < 1:
         return None
     low_slope = float(slopes[int(lower_rank)])
     high_slope = float(slopes[-1 - int(lower_rank)])
-    headroom = limit - level
+    headroom = limit - fitted_last_value
     duration = len(series) * series.step
     if low_slope <= 0 or headroom > slope * duration:
         return None
@@ -109,7 +114,7 @@ class ExhaustionDetector:
         self._consecutive_crossings = 0
 
     def update(self, time: float, usage: float) -> Signal | None:
-        """Process the mean usage of the minute that begins at `time`, in the limit's unit. NaN is ignored."""
+        """Process the minute that begins at `time`. `usage` is its mean, in the unit of the limit. NaN is ignored."""
         if not math.isfinite(usage):
             return None
         self._remember(usage)
@@ -139,7 +144,8 @@ class ExhaustionDetector:
             end_level = median(window[-5:].tolist())
             start_level = median(window[:5].tolist())
             rise = max(0.0, end_level - start_level)
-            # The fit is expensive. Skip it if even twice the rise would not reach the limit, or without a new high.
+            # The fit is expensive. Skip it if a further rise of twice this size would not reach the limit, or if the
+            # latest values are not a new high.
             is_far_from_limit = end_level + 2 * rise < self._limit
             if is_far_from_limit or end_level <= float(earlier_values.max(initial=-math.inf)):
                 continue

@@ -1,7 +1,7 @@
 """Groups the signals of detectors into incidents, and records which injected faults explain them.
 
-A *signal* is the finding of a detector for one step. An *incident* is a sequence of signals with the same type, metric,
-node and service; the API calls it an `Anomaly`.
+A *signal* is a detector's report that one time step was anomalous. An *incident* is a sequence of signals with the same
+type, metric, node and service; the API calls it an `Anomaly`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftchaos.model.api.analytics import Anomaly, AnomalyType
 CLOSE_AFTER_SECONDS: Final = 300.0
 """An incident is closed after this long without a signal."""
 MAX_OPEN_INCIDENTS: Final = 1_000
-"""At this limit, a new incident closes the open incident whose last signal is the oldest."""
+"""At this limit, opening another incident first closes the one that has gone longest without a signal."""
 MAX_CLOSED_INCIDENTS: Final = 1_000
 
 SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
@@ -52,7 +52,9 @@ SUGGESTED_ACTIONS: Final[dict[AnomalyType, tuple[str, ...]]] = {
 
 
 class IncidentTracker:
-    """The open and recently closed incidents of one process. Each method that changes incidents returns them.
+    """Tracks the open and recently closed incidents of one process.
+
+    A method that opens, updates or closes incidents returns the incidents that it changed.
 
     An incident is *expected* as long as an injected fault explains each of its signals. An incident that starts before
     the fault or outlasts the fault is unexpected.
@@ -65,7 +67,7 @@ class IncidentTracker:
     def observe(
         self, signal: Signal, faults: Iterable[KnownFault] = (), *, node: str = "", service: str = ""
     ) -> list[Anomaly]:
-        """Open an incident, or update the one of the same type, metric, node and service."""
+        """Add a signal to the open incident with the same type, metric, node and service, or open a new incident."""
         changed = self.advance(signal.time)
         key = (signal.type, signal.metric, node, service)
         existing = self._open.pop(key, None)
@@ -90,7 +92,10 @@ class IncidentTracker:
         return [self._close(key) for key in expired_keys]
 
     def on_clock_set_back(self, now: float) -> list[Anomaly]:
-        """Close the incidents that lie in the future after the clock was set back, since they would never expire."""
+        """Close the incidents whose last signal is later than `now`, after the clock was set back.
+
+        These incidents would otherwise not expire on time.
+        """
         return [self._close(key) for key, incident in list(self._open.items()) if incident.updated_at > now]
 
     def since(self, time: float) -> list[Anomaly]:
@@ -128,6 +133,7 @@ def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: s
         severity=signal.severity,
         expected=bool(causes),
         explained_by=causes,
+        # `affected` lists the services of a cascade, or else the signal's metric.
         affected=signal.affected or (signal.metric,),
         evidence=dict(signal.evidence),
         actions=SUGGESTED_ACTIONS[signal.type],

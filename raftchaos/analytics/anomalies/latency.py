@@ -1,14 +1,15 @@
 """Detects latency that is higher than usual for the time of day.
 
 The detector works on logarithms, because changes in latency are multiplicative. A minute's *residual* is its log
-latency minus the usual log latency. The usual value is the median for this quarter hour of the day and its two
-neighbors, with the last 30 readings of each. On the first day, it is the median of the last hour instead.
+latency minus the usual log latency. The usual value is the median for the same quarter hour of the day and the two
+adjacent quarter hours, with the last 30 readings of each. On the first day, it is the median of the last hour instead.
 
-The means of the last 1, 3 and 10 residuals each get a *surprise*, -log10 of their tail probability (see `tail_score`).
-The largest surprise decides whether there is an alarm.
+The residuals are averaged over the last 1, 3 and 10 minutes. Each of these means gets a *surprise*, -log10 of its tail
+probability (see `tail_score`). The largest surprise decides whether there is an alarm.
 
-The baseline is not updated during an alarm, so a second incident is as surprising as the first. Once an alarm has
-lasted an hour, the detector starts to learn the new level as the normal one.
+The *baseline* consists of the usual latency and the history of the means. It is not updated during an alarm, so a
+second incident is as surprising as the first. Once an alarm has lasted an hour, the detector starts to learn the new
+latency as the usual one.
 """
 
 from __future__ import annotations
@@ -26,15 +27,21 @@ from raftchaos.model.api.analytics import AnomalyType
 MINUTE: Final = 60.0
 WINDOW_MINUTES: Final = (1, 3, 10)
 SURPRISE_THRESHOLD: Final = 5.3
-"""If the fitted tail is right, a normal minute reaches this surprise once in 200,000 minutes."""
+"""The surprise needed for an alarm. If the tail model is accurate, one normal minute in 200,000 reaches it."""
 EXPONENTIAL_PRIOR_WEIGHT: Final = 50
-"""The weight, in observations, of the prior for an exponential tail. A fit to few values is unreliable."""
+"""How strongly the tail model is biased toward an exponential distribution, as a number of extra observations.
+
+The bias is needed because a model that is fitted to only a few values is unreliable.
+"""
 MIN_SLOWDOWN_FACTOR: Final = 1.2
-"""The smallest noticeable slowdown. An alarm ends when the latest minute shows less than half this slowdown."""
+"""The smallest ratio of latency to usual latency that can raise an alarm.
+
+An alarm ends when the latest minute's residual falls below half the logarithm of this ratio.
+"""
 INITIAL_BASELINE_MINUTES: Final = 60
 """The number of recent minutes that define the usual latency during the first day."""
 RELEARN_AFTER_MINUTES: Final = 60
-"""After an alarm has lasted this long, its minutes are added to the baseline."""
+"""Once an alarm has lasted this long, each further minute is added to the baseline."""
 
 
 class LatencyDetector:
@@ -68,11 +75,12 @@ class LatencyDetector:
         }
         surprises = {length: self._tails[length].score(mean) for length, mean in means.items()}
         worst_length = max(surprises, key=lambda length: surprises[length])
-        # The latest minute has to show only half of the minimum slowdown, so its residual is doubled.
+        # The window's mean must reach the minimum log slowdown, and the latest residual must reach half of it. Doubling
+        # that residual lets one comparison check both.
         log_slowdown = min(means[worst_length], 2 * residuals[-1])
         is_alarm = surprises[worst_length] >= SURPRISE_THRESHOLD and log_slowdown >= math.log(MIN_SLOWDOWN_FACTOR)
         if self._alarm_minutes and not is_alarm:
-            # The alarm has ended. Drop its residuals so that they are not learned.
+            # The alarm has ended. Drop the residuals from the alarm, so that they do not enter the baseline.
             self._residuals = deque(residuals[-1:], maxlen=max(WINDOW_MINUTES))
             means = {1: residuals[-1]}
         self._alarm_minutes = self._alarm_minutes + 1 if is_alarm else 0

@@ -1,4 +1,4 @@
-"""The result that an anomaly detector returns for one step."""
+"""The result that an anomaly detector returns for an anomalous time step."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ class Signal:
     """An anomaly that was observed at `time`, in seconds since the epoch. `since` is its estimated start.
 
     `severity` is the fraction of normal performance that was lost: 0 is normal, 0.5 is twice as bad as usual, and 1 is
-    a total loss. For a cascading failure, `affected` names the services in the order in which they degraded.
+    a total loss. `evidence` holds the measurements that led to the signal. For a cascading failure, `affected` names
+    the services in the order in which they degraded.
     """
 
     type: AnomalyType

@@ -21,19 +21,23 @@ MAX_SURPRISE = 10.0
 MIN_HISTORY_SIZE = 100
 """With a shorter history, every surprise is 0."""
 TAIL_FRACTION = 0.05
-"""The tail distribution is fitted to the largest values of the history. This is their fraction."""
+"""The fraction of the history that forms the *tail*: the largest values, to which a distribution is fitted."""
 MIN_TAIL_SIZE = 10
 SHAPE_RANGE = (0.0, 0.5)
-"""The range of the generalized Pareto shape: from the exponential to the point where the variance becomes infinite."""
+"""The allowed range of the generalized Pareto distribution's shape parameter.
+
+At 0 the distribution is exponential, and at 0.5 its variance becomes infinite.
+"""
 
 
 class TailSurprise:
     """Computes surprises for a stream of finite numbers, relative to the last `history_size` of them.
 
     Up to the 95% quantile, the surprise is empirical: `-log10((r + 1) / (m + 1))`, where r of the m stored numbers are
-    at least as large. Above it, the peaks-over-threshold method fits a generalized Pareto distribution to the excesses,
-    using probability-weighted moments (J. Hosking & J. Wallis, Technometrics 29, 1987). The fitted shape is shrunk
-    toward the exponential distribution, as if `prior` additional excesses had been exponential.
+    at least as large as the new one. Above that quantile, the peaks-over-threshold method is used. An *excess* is the
+    amount by which a number exceeds the quantile. A generalized Pareto distribution is fitted to the excesses with
+    probability-weighted moments (J. Hosking & J. Wallis, Technometrics 29, 1987). The fitted shape parameter is shrunk
+    toward 0, as if `prior` additional excesses had come from an exponential distribution.
     """
 
     __slots__ = ("_history", "_prior")
@@ -50,7 +54,7 @@ class TailSurprise:
         if count < MIN_HISTORY_SIZE:
             surprise = 0.0
         elif rank <= count - max(math.ceil(count * TAIL_FRACTION), MIN_TAIL_SIZE):
-            # Below the tail, this equals the result of `score` and saves a second binary search.
+            # For a value below the tail, this gives the same result as `score`, without a second binary search.
             surprise = math.log10((count + 1) / (count - rank + 1))
         else:
             surprise = self.score(value)
@@ -82,9 +86,11 @@ class TailSurprise:
 def pareto_surprise(excesses: Floats, excess: float, tolerance: float, prior: int = 0) -> float:
     """Return `-log10 P(X >= excess)` under the generalized Pareto distribution fitted to `excesses`.
 
-    `excesses` is an array of n values that ascend from 0. Let a be their mean. Let b be their weighted mean, where the
-    weight of an excess is the fraction of excesses that are larger. Then shape = 2 - a / (a - 2b) and scale = a (1 -
-    shape). If all excesses are equal to within `tolerance`, any larger value gets the maximum surprise.
+    `excesses` is sorted in ascending order and starts at 0. Let a be the mean of the excesses. Let b be the mean of the
+    products of each excess and the fraction of the other excesses that are larger. The fitted parameters are then
+    `shape = 2 - a / (a - 2b)` and `scale = a * (1 - shape)`. See `TailSurprise` for `prior`.
+
+    If all excesses are equal to within `tolerance`, any larger value gets the maximum surprise.
     """
     count = len(excesses)
     mean = float(np.add.reduce(excesses)) / count

@@ -11,7 +11,7 @@ WEEK = 7 * DAY
 
 
 class SortedWindow:
-    """The last `capacity` numbers, sorted in ascending order in `values`. Each takes 16 bytes."""
+    """A window of the last `capacity` numbers. `values` holds them in ascending order. Each number takes 16 bytes."""
 
     __slots__ = ("_capacity", "_oldest", "_recent", "values")
 
@@ -27,7 +27,7 @@ class SortedWindow:
     def add(self, value: float, rank: int | None = None) -> None:
         """Add a finite number, and evict the oldest one if the window is full.
 
-        `rank` is the number of smaller values. Passing it saves a binary search.
+        `rank` is the count of stored values that are smaller than `value`. Passing it saves a binary search.
         """
         insert_at = bisect_left(self.values, value) if rank is None else rank
         if len(self._recent) < self._capacity:
@@ -49,9 +49,9 @@ class SortedWindow:
 class SeasonalMedian:
     """A running median for each phase of a period, such as each quarter hour of the day.
 
-    The period is divided into `bins`, each of which keeps its last `bin_capacity` readings. The median for a bin
-    includes its two neighbors. Anomalies barely affect a median as long as they make up less than half of the readings
-    (P. Huber, Robust Statistics, 1981).
+    The period is divided into `bins` equal bins, each of which keeps its last `bin_capacity` readings. The median for a
+    bin is computed from the readings of that bin and its two neighbors. Anomalies barely affect a median as long as
+    they make up less than half of the readings (P. Huber, Robust Statistics, 1981).
     """
 
     __slots__ = (
@@ -74,7 +74,10 @@ class SeasonalMedian:
         self._cached_readings: list[float] = []  # The sorted readings of the cached bin and its neighbors.
 
     def expected(self, time: float) -> float | None:
-        """Return the median for a time in seconds since the epoch, or None with fewer than `min_readings` readings."""
+        """Return the median for `time`, in seconds since the epoch.
+
+        Return None if the bin of `time` and its neighbors hold fewer than `min_readings` readings in total.
+        """
         readings = self._neighborhood(self._bin_index(time))
         count = len(readings)
         return None if count < self._min_readings else readings[(count - 1) // 2] / 2 + readings[count // 2] / 2
@@ -96,10 +99,10 @@ class SeasonalMedian:
     def _neighborhood(self, bin_index: int) -> list[float]:
         """Return the sorted readings of a bin and its neighbors. They are cached until another bin is requested."""
         if bin_index != self._cached_bin:
-            bins = len(self._bins)
+            bin_count = len(self._bins)
             self._cached_bin = bin_index
             self._cached_readings = sorted(
-                chain(self._bins[bin_index - 1], self._bins[bin_index], self._bins[(bin_index + 1) % bins])
+                chain(self._bins[bin_index - 1], self._bins[bin_index], self._bins[(bin_index + 1) % bin_count])
             )
         return self._cached_readings
 

@@ -20,7 +20,7 @@ import numpy.typing as npt
 from raftchaos.analytics.series import Floats
 
 MAX_READINGS: Final = 1_000
-"""Only the latest readings are used. More would slow a fit down without improving its few coefficients."""
+"""Only this many of the latest readings are used. More would slow down a fit without improving the estimates."""
 
 _ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
 _MAX_DIFFERENCES: Final = 2
@@ -28,7 +28,8 @@ _KPSS_ALPHA: Final = 0.05
 _MIN_KPSS_READINGS: Final = 8  # fewer readings cannot reject stationarity at 5 %
 _READINGS_PER_PARAMETER: Final = 4  # a model with fewer readings per parameter is not tried
 _MAX_ITERATIONS: Final = 30  # if the optimizer needs more, the likelihood is nearly flat
-_MAX_INVERSE_AR_ROOT: Final = 0.999  # closer to the unit circle, the likelihood is numerically unreliable
+# Above this, an inverse AR root is so close to the unit circle that the likelihood is numerically unreliable.
+_MAX_INVERSE_AR_ROOT: Final = 0.999
 _ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
 _SMALLEST_VARIATION: Final = 1e-150  # the square of anything smaller underflows
 
@@ -40,7 +41,7 @@ class Order(NamedTuple):
     d: int
     q: int
     constant: bool
-    """Whether the differenced series has a mean. With d = 1 this is a drift."""
+    """Whether the model includes a constant: the mean of the differenced series. With d = 1 this is a drift."""
 
 
 class FitError(Exception):
@@ -61,7 +62,7 @@ class Arima:
     aicc: float
 
     def predict(self, values: Floats, horizon: int) -> tuple[Floats, Floats]:
-        """Return the mean and the standard deviation of the readings after `values`, each of shape (horizon,)."""
+        """Forecast the readings after `values`. Return means and standard deviations, each of shape (horizon,)."""
         values = values[-MAX_READINGS:]
         with _statsmodels_warnings_ignored():
             forecast = self._filter(values).get_forecast(horizon)
@@ -97,7 +98,10 @@ class Arima:
         return self.sigma or 1.0
 
     def _baseline(self, values: Floats, positions: npt.NDArray[np.int_]) -> Floats:
-        """Return the deterministic part of the model: a constant, or a polynomial through the first reading."""
+        """Return the deterministic part of the model at `positions`.
+
+        It is a constant if d = 0, and otherwise a polynomial of degree d that passes through the first reading.
+        """
         if self.order.d == 0:
             return np.full(positions.shape, self.mean)
         growth = positions.astype(np.float64) ** self.order.d / math.factorial(self.order.d)
@@ -123,20 +127,21 @@ class Selection(NamedTuple):
 
 
 def select_arima(values: Floats) -> Selection:
-    """Fit the candidate orders to values of shape (n,) without gaps or seasons, and select the lowest AICc.
+    """Fit each candidate order, and select the model with the lowest AICc.
 
-    This cannot fail, because ARIMA(0, d, 0) needs no optimizer.
+    `values` has the shape (n,), and must have neither gaps nor seasonality. A model is always found, because fitting
+    ARIMA(0, d, 0) needs no optimizer and cannot fail.
     """
     values = values[-MAX_READINGS:]
     d = differences_needed(values)
     simplest = fit_arima(values, Order(0, d, 0, constant=d < _MAX_DIFFERENCES))
     if simplest.sigma == 0:
         return Selection(simplest, {})
-    # With d = 0 there is always a mean. With d = 2 there is none, since it would be a quadratic trend.
-    constants = {0: (True,), 1: (False, True), 2: (False,)}[d]
+    # With d = 0, the model always has a constant. With d = 2 it never has one, as that would imply a quadratic trend.
+    constant_options = {0: (True,), 1: (False, True), 2: (False,)}[d]
     models = [simplest]
     failures = {}
-    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS for constant in constants):
+    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS for constant in constant_options):
         if order == simplest.order or len(values) - d < _READINGS_PER_PARAMETER * _parameter_count(order):
             continue
         try:
@@ -154,7 +159,7 @@ def differences_needed(values: Floats) -> int:
         differenced = np.diff(values, d)
         if len(differenced) < _MIN_KPSS_READINGS or _is_constant(differenced, values):
             return d
-        lags = int(3 * math.sqrt(len(differenced)) / 13)  # as `ndiffs` in R's forecast package
+        lags = int(3 * math.sqrt(len(differenced)) / 13)  # the formula of `ndiffs` in R's forecast package
         with _statsmodels_warnings_ignored():
             p_value = kpss(differenced, nlags=lags)[1]
         if p_value >= _KPSS_ALPHA:
@@ -163,7 +168,9 @@ def differences_needed(values: Floats) -> int:
 
 
 def fit_arima(values: Floats, order: Order) -> Arima:
-    """Fit one order to values of shape (n,) without gaps, by the exact likelihood of statsmodels' `SARIMAX`.
+    """Fit a model of the given order by maximizing the exact likelihood with statsmodels' `SARIMAX`.
+
+    `values` has the shape (n,), and must have no gaps.
 
     Raises:
         FitError: The optimizer failed. This does not happen with p = q = 0.
@@ -179,7 +186,8 @@ def fit_arima(values: Floats, order: Order) -> Arima:
 
     scale = float(np.sqrt(np.mean((differenced - center) ** 2)))  # the optimizer expects parameters of about 1
     has_coefficients = order.p + order.q > 0
-    has_intercept = order.constant and has_coefficients  # otherwise `center` is already the estimate
+    # If p = q = 0, no intercept is needed, because `center` already estimates the constant.
+    has_intercept = order.constant and has_coefficients
     with _statsmodels_warnings_ignored():
         model = SARIMAX(
             (differenced - center) / scale,
@@ -202,12 +210,12 @@ def fit_arima(values: Floats, order: Order) -> Arima:
     log_likelihood = float(result.llf) - count * math.log(scale)
     aicc = _aicc(log_likelihood, count, _parameter_count(order))
     if order.p and np.abs(np.roots(result.polynomial_ar)).max() > _MAX_INVERSE_AR_ROOT:
-        aicc = math.inf  # never selected
+        aicc = math.inf  # prevents this model from being selected
     return Arima(order, center, ar, result.polynomial_ma[1:], scale * math.sqrt(result.scale), aicc)
 
 
 def _parameter_count(order: Order) -> int:
-    return order.p + order.q + int(order.constant) + 1  # the 1 counts the variance
+    return order.p + order.q + int(order.constant) + 1  # the extra parameter is the innovation variance
 
 
 def _aicc(log_likelihood: float, readings: int, parameters: int) -> float:
@@ -224,8 +232,8 @@ def _is_constant(differenced: Floats, values: Floats) -> bool:
 
 @contextlib.contextmanager
 def _statsmodels_warnings_ignored() -> Iterator[None]:
-    """Hide warnings about starting values, early stops and p-values outside a table: all are expected here."""
-    # Importing statsmodels for the first time enables these warnings, so import it before ignoring them.
+    """Hide the expected warnings: poor starting values, an optimizer that stops early, and out-of-range p-values."""
+    # The first import of statsmodels installs filters that enable these warnings, so it must precede the filter below.
     import statsmodels.tsa.statespace.sarimax  # noqa: F401
 
     with warnings.catch_warnings():

@@ -1,9 +1,9 @@
 """Calibrates prediction intervals with the errors of past forecasts (split conformal prediction).
 
-The intervals of an ARIMA model are too narrow on real series. They assume normal errors, and they treat the estimated
-coefficients and seasons as exact. A *backtest* measures how much too narrow they are: it makes forecasts from past
-moments, the *origins*, and compares them with the actual values. A *score* is the absolute error of such a forecast
-divided by its predicted standard deviation.
+The intervals of an ARIMA model are too narrow on real series. They assume normally distributed errors, and they treat
+the estimated coefficients and seasons as exact. A *backtest* measures how much wider they need to be: it makes
+forecasts from past moments, the *origins*, and compares these forecasts with the actual values. A *score* is the
+absolute error of such a forecast divided by its predicted standard deviation.
 """
 
 from __future__ import annotations
@@ -19,25 +19,28 @@ from raftchaos.analytics.forecasts.arima import MAX_READINGS, Arima, FitError, f
 from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
 from raftchaos.analytics.series import Floats
 
-MIN_SCORES: Final = 8  # fewer errors say too little to widen an interval
+# With fewer scores, intervals are not widened, because the estimate would be unreliable.
+MIN_SCORES: Final = 8
 _ORIGINS: Final = 40  # the number of past moments from which a forecast is made
 _TRAINING_SHARE: Final = 0.65
 _MIN_DEVIATION_SHARE: Final = 0.5
-"""The lower bound on a predicted standard deviation, as a fraction of what the model of the whole series predicts.
+"""The lower bound on the standard deviation by which an error is divided.
 
-Without this bound, constant training data would make every score infinite, and the intervals unbounded.
+The bound is this fraction of the standard deviation predicted by the model that was fitted to the whole series. Without
+it, constant training data would make every score infinite, and the intervals unbounded.
 """
 
 
 def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int) -> Floats:
     """Return the scores, |error| / predicted standard deviation, of forecasts within the last third of a series.
 
-    The seasons and the coefficients are estimated again from the readings before that third; only the model order (p,
-    d, q) was chosen with the whole series.
+    The seasons and the coefficients are estimated again from the readings before that third. Only the model order (p,
+    d, q) is taken from the fit to the whole series.
 
     Args:
-        values: Shape (n,), without gaps, on the scale of the model. n must exceed `readings_needed` for every period.
-        periods: The periods of the model, in steps.
+        values: The series, of shape (n,) and without gaps. The values are logarithms if the model was fitted to
+            logarithms. n must exceed `readings_needed(period)` for every period.
+        periods: The lengths of the model's seasons, in steps.
         arima: The model that was fitted to the whole seasonally adjusted series.
         horizon: The number of steps to forecast from each origin.
 
@@ -50,9 +53,11 @@ def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int)
     training_count = max([int(_TRAINING_SHARE * count), count - MAX_READINGS, *map(readings_needed, periods)])
     adjusted = values
     if periods:
-        training = split(values[:training_count], periods)
-        adjusted_test_values = values[training_count:] - extend_seasons(training.seasonal, count - training_count)
-        adjusted = np.concatenate([training.adjusted, adjusted_test_values])
+        training_components = split(values[:training_count], periods)
+        adjusted_test_values = values[training_count:] - extend_seasons(
+            training_components.seasonal, count - training_count
+        )
+        adjusted = np.concatenate([training_components.adjusted, adjusted_test_values])
     try:
         trained_model = fit_arima(adjusted[:training_count], arima.order)
     except FitError:

@@ -21,23 +21,33 @@ from raftchaos.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
 _MIN_CYCLES_FOR_OUTLIERS: Final = 3  # with only two cycles, it is unclear which of two values is the outlier
-_OUTLIER_WINDOW: Final = 5  # in cycles; a change that has lasted for three cycles is part of the season
-# In median absolute deviations. This equals five to six standard deviations of normal noise.
+_OUTLIER_WINDOW: Final = 5
+"""The number of cycles in the outlier filter's median. A change that lasts three cycles becomes part of the season."""
+# A value is an outlier beyond this many median absolute deviations (five to six standard deviations of normal noise).
 _OUTLIER_THRESHOLD: Final = 10.0
 _EVALUATIONS_PER_PERIOD: Final = 10
-"""LOESS is evaluated this often per period and interpolated in between, as in R. STL then takes linear time."""
-_SEASON_RESOLUTION: Final = 96  # a long season is smoothed to this many points per cycle: quarter-hours of a day
+"""LOESS is evaluated at this many points per period and interpolated in between, as in R. This makes STL run in linear
+time.
+"""
+# A long season is smoothed to this many points per cycle: one per quarter hour for a daily season.
+_SEASON_RESOLUTION: Final = 96
 _SHARP_THRESHOLD: Final = 5.0
-"""A *sharp feature* of a season, such as a nightly job, must stand out by this many standard errors.
+"""The number of standard errors by which a *sharp feature* must differ from the smoothed season.
 
-Normal noise does so at only one phase in two million.
+A sharp feature is a brief, recurring event, such as a nightly job, that smoothing must preserve. Normally distributed
+noise exceeds this threshold at only one phase in two million.
 """
 _SHARP_CONSISTENCY: Final = 2.0
-"""A sharp feature must also exceed this multiple of the variation between cycles. A one-off event reaches only 1."""
+"""The factor by which a sharp feature must exceed the variation between cycles at its phase.
+
+For an event that occurs only once, this ratio is about 1.
+"""
 _MAX_EFFECTIVE_CYCLES: Final = 6  # roughly the number of cycles that STL averages at the end of a series
-_PERIOD_TOLERANCE: Final = 0.01  # rounding may change a period this much, so that 365 days are 12 months or 52 weeks
-_LOWESS_SHARE: Final = 0.3  # the fraction of a non-seasonal series that each local fit of its trend uses
-_LOWESS_EVALUATIONS: Final = 100  # LOWESS is interpolated between these points, which makes it linear in time
+# The relative error allowed when a period is rounded to whole steps. 365 days can then be 12 months or 52 weeks.
+_PERIOD_TOLERANCE: Final = 0.01
+_LOWESS_SHARE: Final = 0.3  # the fraction of the readings in each local fit, for a series without seasons
+# LOWESS is evaluated at this many points and interpolated in between, so that it runs in linear time.
+_LOWESS_EVALUATIONS: Final = 100
 _MIN_LOWESS_POINTS: Final = 7  # a local line through fewer points follows the noise
 
 
@@ -120,7 +130,9 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
 
 
 def split(values: Floats, periods: Sequence[int]) -> Components:
-    """Decompose values of shape (n,) without gaps. n must be at least `readings_needed(period)` for every period.
+    """Decompose `values`, an array of shape (n,) without gaps.
+
+    n must be at least `readings_needed(period)` for every period.
 
     One period is handled by STL (Cleveland et al. 1990) and several by MSTL (Bandara, Hyndman & Bergmeir 2021), which
     applies STL to each in turn. Without a period, the trend is a LOWESS curve (Cleveland 1979). Outliers, such as an
@@ -140,7 +152,7 @@ def split(values: Floats, periods: Sequence[int]) -> Components:
 
 
 def extend_seasons(seasonal: Mapping[int, Floats], steps: int) -> Floats:
-    """Return the sum of the seasonal components for the next steps, shape (steps,), by repeating their last cycles."""
+    """Return the sum of the seasonal components over the next `steps` steps, by repeating the last cycle of each."""
     total = np.zeros(steps)
     for period, component in seasonal.items():
         total += np.resize(component[-period:], steps)
@@ -151,7 +163,8 @@ def periodic_season(values: Floats, period: int) -> Floats:
     """Return a seasonal component that is the same in every cycle, for values of shape (n,) without gaps.
 
     This is STL with windows much longer than the series (`s.window = "periodic"` in R), which also makes its trend a
-    straight line. Tests for a trend need this variant: a season that may change would absorb part of the trend.
+    straight line. Statistical tests for a trend need this variant, because a season that is allowed to change between
+    cycles would absorb part of the trend.
     """
     from statsmodels.tsa.seasonal import STL
 
@@ -188,14 +201,15 @@ def _check_periods(series: Series, periods: Sequence[int]) -> None:
 
 
 def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Floats]]:
-    """Return the trend and the seasonal components for ascending periods. With one period, MSTL is STL."""
+    """Return the trend and the seasonal components. `periods` must be sorted. With one period, MSTL equals STL."""
     from statsmodels.tsa.seasonal import MSTL
 
-    # The jump is the distance between two evaluations of LOESS. All periods share it, so it is at most half of the
-    # shortest period.
+    # The jump is the distance between two evaluations of LOESS. MSTL uses the same jump for all periods, so the jump is
+    # capped at half of the shortest period.
     jump = min(math.ceil(periods[-1] / _EVALUATIONS_PER_PERIOD), periods[0] // 2)
     options = {
-        "seasonal_deg": 0,  # as in R: a line through the few values of one phase would fit their noise
+        # Fit a constant, as R does. A line through the few values of one phase would fit their noise.
+        "seasonal_deg": 0,
         "trend_jump": jump,
         "low_pass_jump": jump,
         "inner_iter": _INNER_ITERATIONS,
@@ -211,8 +225,9 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
 def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
     """Replace values that are far from the median of their phase in the nearest cycles (a Hampel filter).
 
-    STL's own `robust` option is unreliable. A large outlier can distort the estimate for its phase so much that the
-    normal values in nearby cycles get the weight 0. STL then copies the outlier into the season.
+    This filter is used instead of STL's `robust` option, which is unreliable. With that option, a large outlier can
+    distort the estimate for its phase so much that the normal values in nearby cycles get the weight 0. STL then copies
+    the outlier into the season.
     """
     if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
         return values
@@ -228,8 +243,8 @@ def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
 def _lowess(values: Floats) -> Floats:
     from statsmodels.nonparametric.smoothers_lowess import lowess
 
-    # Skip the robustness passes: if most readings are equal, as error counts often are, such passes reject all other
-    # readings as outliers.
+    # `it=0` disables LOWESS's robustness iterations. If most readings are equal, as error counts often are, those
+    # iterations would reject all other readings as outliers.
     positions = np.arange(len(values), dtype=np.float64)
     delta = len(values) / _LOWESS_EVALUATIONS
     share = max(_LOWESS_SHARE, min(1.0, _MIN_LOWESS_POINTS / len(values)))
@@ -240,17 +255,17 @@ def _smooth_season(season: Floats, remainder: Floats, period: int) -> Floats:
     """Average neighboring phases of a long season, except around its sharp features.
 
     STL estimates every phase separately. Given three days of per-minute data, each of the 1440 estimates would retain a
-    third of the noise, and a forecast would repeat that noise. Averaging removes the noise, but would also flatten a
-    nightly job. The original estimates are therefore kept around features that are far above the noise and similar in
-    most cycles (hard thresholding, as in Donoho & Johnstone 1994).
+    third of the noise variance, and a forecast would repeat that noise. Averaging removes the noise, but would also
+    flatten the spike of a nightly job. The original estimates are therefore kept around features that are far above the
+    noise and similar in most cycles (hard thresholding, as in Donoho & Johnstone 1994).
     """
     margin = period // _SEASON_RESOLUTION // 2
     if margin == 0:
         return season
     smoothed = _moving_average(season, period, margin)
     smoothing_change = np.abs(season - smoothed)
-    cycles = min(len(season) / period, _MAX_EFFECTIVE_CYCLES)
-    standard_error = float(np.std(remainder)) / math.sqrt(cycles - 1)
+    effective_cycles = min(len(season) / period, _MAX_EFFECTIVE_CYCLES)
+    standard_error = float(np.std(remainder)) / math.sqrt(effective_cycles - 1)
     variation = np.resize(np.nanmedian(by_cycle(np.abs(remainder), period), axis=0), len(season))
     is_sharp = (smoothing_change > _SHARP_THRESHOLD * standard_error) & (
         smoothing_change > _SHARP_CONSISTENCY * variation

@@ -18,16 +18,18 @@ from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
 from raftchaos.errors import UsageError
 
 MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
-MAX_STEPS: Final = 600_000  # the longest resampled series: a year of minutes, which takes 1 GiB to analyze
+MAX_STEPS: Final = 600_000  # about a year of minutes; a resampled series this long takes 1 GiB to analyze
 _MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe the interpolation
 _ALIGNMENT_MARGIN: Final = 0.01
-"""A step of whole seconds is preferred unless the alignment of another step is higher by this much.
+"""How much better the mean interval between readings must align than the rounded median interval, to be chosen.
 
-The *alignment* says how well the times fit a grid, from 0 (not at all) to 1 (exactly); see `_mean_phase`.
+The *alignment* of an interval says how well the times of the readings fit a grid with that spacing, from 0 (not at all)
+to 1 (exactly). It is the magnitude of `_mean_phase`.
 """
 _MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about a third of a step or more
 _DAY: Final = 86_400
-_MAX_START_OFFSET: Final = 0.1  # in steps; if the first reading is this close to the grid, the grid starts there
+_MAX_START_OFFSET: Final = 0.1
+"""If the first reading is within this fraction of a step of a grid point, the grid starts at that reading."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -42,13 +44,14 @@ class FilledSeries:
 def resample(times: Sequence[float], values: Sequence[float], step: float | None = None) -> Series:
     """Put readings on a grid of equal steps. Readings that share a step are averaged; a step without any is a gap.
 
-    Every reading is placed by its own time, so errors do not accumulate. A step begins half a sampling interval before
-    its nominal time, so that a reading that is slightly early still belongs to it.
+    Each reading's step is computed from its own timestamp, so timing errors do not accumulate. The step boundaries are
+    shifted back by half of the usual interval between readings, so that a slightly early reading still falls into its
+    intended step.
 
     Args:
         times: Seconds since the epoch, in any order.
         values: A value for each time; NaN if it is missing.
-        step: Seconds. The default is the usual interval between the readings.
+        step: The length of a step in seconds. The default is the usual interval between the readings.
 
     Raises:
         UsageError: The grid would have more than `MAX_STEPS` steps.
@@ -65,17 +68,17 @@ def resample(times: Sequence[float], values: Sequence[float], step: float | None
         raise UsageError(
             f"the readings span more than {MAX_STEPS:,} steps", hint="use a longer step or a shorter time range"
         )
-    numbers = np.asarray(values, dtype=np.float64)
-    is_present = np.isfinite(numbers)
+    readings = np.asarray(values, dtype=np.float64)
+    is_present = np.isfinite(readings)
     step_indices = positions.astype(int)[distinct_time_index][is_present]
     counts = np.bincount(step_indices)
-    sums = np.bincount(step_indices, weights=numbers[is_present])
+    sums = np.bincount(step_indices, weights=readings[is_present])
     means = np.divide(sums, counts, out=np.full(len(counts), np.nan), where=counts > 0)
     return Series.regular(start, step, means)
 
 
 def fill_gaps(series: Series) -> FilledSeries:
-    """Interpolate the gaps between readings, and drop those before the first reading and after the last.
+    """Interpolate the gaps between readings, and drop the gaps before the first reading and after the last.
 
     Raises:
         UsageError: There are fewer than `MIN_READINGS` readings, more than a third of the steps between them are gaps,
@@ -103,18 +106,22 @@ def fill_gaps(series: Series) -> FilledSeries:
 
 
 def _sampling_interval(times: Floats) -> float:
-    """Return the usual number of seconds between two or more distinct, ascending times.
+    """Return the usual interval between consecutive times, in seconds.
 
-    Gaps and periods with another sampling rate are ignored. The median of the remaining distances suits readings taken
-    by a timer, even with extra readings in between. The mean distance suits monthly readings, and a clock that runs
-    slightly fast or slow. Whichever fits better is used. If neither fits, the result is the nearest number of seconds
-    that divides a day evenly, so that a daily season is a whole number of steps.
+    `times` must hold at least two distinct times, in ascending order. Intervals far from the median are ignored, since
+    they come from gaps or from stretches with another sampling rate. The remaining intervals give two estimates:
+
+    - Their median, rounded to whole seconds, suits readings taken by a timer, even with extra readings in between.
+    - Their mean suits monthly readings, and readings from a clock that runs slightly fast or slow.
+
+    The estimate with the better alignment is used. If both align poorly, the result is the divisor of 86,400 seconds
+    that is nearest to the median, so that a daily season is a whole number of steps.
     """
-    distances = np.diff(times)
-    usual_distances = distances[np.round(distances / np.quantile(distances, 0.5, method="higher")) == 1]
-    median = float(np.median(usual_distances))
+    intervals = np.diff(times)
+    usual_intervals = intervals[np.round(intervals / np.quantile(intervals, 0.5, method="higher")) == 1]
+    median = float(np.median(usual_intervals))
     rounded_median = float(round(median)) or median
-    mean = float(np.mean(usual_distances))
+    mean = float(np.mean(usual_intervals))
     median_alignment = abs(_mean_phase(times, rounded_median))
     mean_alignment = abs(_mean_phase(times, mean))
     if max(median_alignment, mean_alignment) < _MIN_ALIGNMENT and 1 <= median <= _DAY:

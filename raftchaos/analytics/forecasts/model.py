@@ -1,7 +1,7 @@
 """The forecasting model: a seasonal decomposition, plus ARIMA for the seasonally adjusted series.
 
 A *period* is the length of a season in steps, and the *horizon* is the number of steps to forecast. A *score* is the
-error of a past forecast in predicted standard deviations; the scores calibrate the prediction intervals.
+error of a past forecast divided by its predicted standard deviation. The scores calibrate the prediction intervals.
 
 With one period, the result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
 one period, and has to be fitted again for every new reading.
@@ -27,10 +27,14 @@ MAX_HORIZON: Final = 10_080  # steps: a week of minutes
 MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit within seconds; older readings are ignored
 
 _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
-_SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)  # exponential smoothing with drift suits most series
+_SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)
+"""The model that is fitted to compare the linear and the log scale.
+
+It is equivalent to exponential smoothing with drift, which suits most series.
+"""
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
-_SIMULATED_PATHS: Final = 2_000  # estimates a probability to about ±1 %
-_SIMULATION_LEVEL: Final = 0.8  # simulated errors are widened by the same factor as the 80 % interval
+_SIMULATED_PATHS: Final = 2_000  # this many paths estimate a probability to about ±1 %
+_SIMULATION_LEVEL: Final = 0.8  # simulated errors get the calibration factor of the 80 % prediction interval
 _EXACT_SCORE: Final = 1e-3  # a forecast with a smaller score counts as exactly right
 
 
@@ -44,7 +48,7 @@ class Crossing(NamedTuple):
 
 @dataclass(frozen=True, eq=False)
 class Prediction:
-    """The distribution of the next readings. All arrays but `scores` have the shape (horizon,)."""
+    """The distribution of the next readings. All arrays except `scores` have the shape (horizon,)."""
 
     times: Floats
     """The start of each step, in seconds since the epoch."""
@@ -52,9 +56,10 @@ class Prediction:
     location: Floats
     """The predicted mean. It is a logarithm if `log_scale` is set."""
     deviation: Floats
-    """The standard deviation on the same scale, before calibration."""
+    """The standard deviation, on the same scale as `location` and before calibration by `scores`."""
     log_scale: bool
     impulse_response: Floats
+    """The effect of a unit innovation (a random shock) on the current and each following step."""
     scores: Floats
     """The errors of past forecasts, in standard deviations; see `backtest`."""
 
@@ -71,8 +76,8 @@ class Prediction:
     def crossing(self, limit: float) -> Crossing:
         """Estimate the risk that any reading exceeds `limit`, by simulating paths of the model with a fixed seed.
 
-        If x % of past forecasts were exactly right, then x % of the paths get no noise at all. Otherwise a metric that
-        is 0 except for one outage would seem likely to rise at any moment.
+        If x % of past forecasts were exactly right, then x % of the paths get no noise at all. Without this rule, a
+        metric that is 0 except for one outage would seem likely to rise at any moment.
         """
         from scipy.signal import lfilter
 
@@ -98,7 +103,7 @@ class Prediction:
 
 @dataclass(frozen=True, eq=False)
 class ForecastModel:
-    """A fitted model and the readings that it continues from."""
+    """A fitted model, together with the past readings from which its forecasts start."""
 
     history: FilledSeries
     log_scale: bool
@@ -107,8 +112,9 @@ class ForecastModel:
     """The seasonal components by period. They cover `history` as it was at the time of the fit."""
     arima: Arima
     scores: Floats
+    """The errors of the backtest's forecasts, in predicted standard deviations."""
     failures: dict[Order, str]
-    """The reason for each candidate order that could not be fitted."""
+    """The error message for each candidate ARIMA order that could not be fitted."""
 
     @property
     def periods(self) -> tuple[int, ...]:
@@ -134,7 +140,10 @@ class ForecastModel:
         )
 
     def naive_forecast(self, horizon: int) -> Floats:
-        """Repeat the last cycle of the longest season, or the last reading: the baseline that a model should beat."""
+        """Return the forecast that a model should beat.
+
+        It repeats the last cycle of the longest season, or the last reading if there is no season.
+        """
         return np.resize(self.history.series.values[-max(self.periods, default=1) :], horizon)
 
     def extended(self, history: FilledSeries) -> ForecastModel:
@@ -143,13 +152,13 @@ class ForecastModel:
 
 
 def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
-    """Fit STL or MSTL plus ARIMA to a series, and calibrate the intervals by a backtest.
+    """Fit a seasonal decomposition (STL or MSTL) and ARIMA to a series, and calibrate the intervals by a backtest.
 
     Args:
         series: At least 10 readings; gaps are interpolated. The latest `MAX_HISTORY` steps are used.
         horizon: The number of steps to calibrate the intervals for, from 1 to `MAX_HORIZON`.
-        periods: Candidate seasons in steps; by default they are detected. A season is ignored if it is weak, or if the
-            series is too short to both estimate and backtest it.
+        periods: The lengths of candidate seasons in steps; by default they are detected. A season is ignored if it is
+            weak, or if the series is too short to both estimate and backtest the season.
 
     Raises:
         UsageError: The horizon is out of range, or the series is too short or has too many gaps.
@@ -186,14 +195,16 @@ def _seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
 
 
 def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
+    """Return the seasonally adjusted series: the values minus their seasonal components."""
     return values - sum(seasonal.values())
 
 
 def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
     """Return the seasonal components of those candidate periods that are worth modeling.
 
-    A season is kept if it is strong or has a recurring jump. Strength is a share of the variance, and a short event
-    adds little variance even if it recurs in every cycle. The test for jumps finds such events.
+    A season is kept if it is strong, or if the values jump at the same point of most cycles. Strength is the fraction
+    of the variance that the season explains. A short event adds little variance even if it recurs in every cycle, so
+    only the test for jumps finds it.
     """
     periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
     if not periods:
@@ -210,9 +221,12 @@ def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floa
 
 
 def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Floats) -> bool:
-    """Compare the AICc of one model on both scales, with the Jacobian of the logarithm (Box & Cox 1964)."""
-    # Sum over the same readings as the likelihood: the last `MAX_READINGS`, without the first, which is lost in
-    # differencing.
+    """Return whether a model fits the logarithms better than the original values, judged by the AICc.
+
+    The Jacobian of the log transform is added to make the two AICc values comparable (Box & Cox 1964).
+    """
+    # Sum over the readings that the likelihood covers: the last `MAX_READINGS`, except the first of them, which
+    # differencing removes.
     jacobian = 2 * float(logarithms[-MAX_READINGS:][_SCALE_TEST_ORDER.d :].sum())
     try:
         return fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc

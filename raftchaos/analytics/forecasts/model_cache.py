@@ -1,8 +1,8 @@
 """Reuses a fitted model as new readings arrive, since applying a model is far cheaper than fitting one.
 
-A *score* is the error of an earlier forecast in predicted standard deviations. The first scores come from the
-*backtest*, which tries the model on past data when it is fitted. A model has *drifted* if its recent scores are
-significantly larger than those of its backtest.
+A *score* is the error of an earlier forecast divided by its predicted standard deviation. The first scores come from
+the *backtest*, which evaluates a newly fitted model on past data. *Live* scores are added as new readings arrive. A
+model has *drifted* if its recent live scores are significantly larger than those of its backtest.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from raftchaos.analytics.forecasts.imputation import fill_gaps
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction, fit_model
 from raftchaos.analytics.series import Floats, Series
 
-_MAX_SCORES: Final = 1_000  # about as many as a backtest yields, so live and backtest scores weigh the same
-_MAX_PENDING: Final = 64  # the most forecasts that are kept until they can be scored; bounds the memory
-_DRIFT_WINDOW: Final = 20  # recent forecasts that the drift test looks at
-_DRIFT_ALPHA: Final = 1e-4  # strict, because the test is repeated at every update
+_MAX_SCORES: Final = 1_000  # live scores kept; a backtest yields about as many, so both have equal weight
+_MAX_PENDING: Final = 64  # the maximum number of forecasts waiting to be scored; this bounds the memory use
+_DRIFT_WINDOW: Final = 20  # the number of recent forecasts in the drift test
+_DRIFT_ALPHA: Final = 1e-4  # the drift test's significance level; strict, since the test runs at every update
 _REFIT_GROWTH: Final = 1.5  # a series that has grown by this factor may support a better model
-_REFIT_STEPS: Final = 1_440  # a day of minutes: the longest time for which seasons are reused
+_REFIT_STEPS: Final = 1_440  # refit after this many new steps (a day of minutes), to update the seasons
 _ALIGNMENT_TOLERANCE: Final = 1e-3  # in steps; allows for the rounding error of timestamps
 
 
@@ -41,10 +41,12 @@ class _PendingForecast:
 class CachedModel:
     """The model of one metric for one horizon (the number of steps to forecast).
 
-    Pass the latest window of the metric to `update`. Readings that have left the window are remembered. A daily season
-    can therefore be detected, although only two days of per-minute data are stored elsewhere. The model is fitted again
-    when the series has grown or the errors have become too large. Between fits, the errors of the model's forecasts
-    calibrate its prediction intervals.
+    Pass the metric's recent readings, the *window*, to `update`. This object also keeps older readings that are no
+    longer in the window. It can therefore detect a daily season, which takes more than two days of data, although the
+    metric store keeps per-minute data for only two days.
+
+    The model is fitted again when the series has grown substantially or the model has drifted. Between fits, the errors
+    of the model's forecasts calibrate its prediction intervals.
     """
 
     def __init__(self, horizon: int, periods: Sequence[int] | None = None) -> None:
@@ -103,7 +105,7 @@ class CachedModel:
             return False
         if model.log_scale and series.values[reading_indices].min() <= 0:
             return False
-        if model.arima.sigma == 0:  # a model without noise predicts no change at all, and is cheap to refit
+        if model.arima.sigma == 0:  # a noise-free model cannot predict deviations, and is cheap to refit
             return False
         return not self._has_drifted(model)
 
@@ -121,7 +123,8 @@ class CachedModel:
             scores = np.abs(values[positions[is_due]] - forecast.location[is_due]) / forecast.deviation[is_due]
             scores = scores[np.isfinite(scores)]
             self._scores.extend(scores)
-            self._drift_scores.extend(scores[:1])  # the errors within one forecast are not independent
+            # The drift test gets only the first of these scores, because the errors of one forecast are correlated.
+            self._drift_scores.extend(scores[:1])
             if is_future.any():
                 self._pending.append(
                     _PendingForecast(
@@ -141,7 +144,10 @@ class CachedModel:
 
 
 def _prepend_history(history: Series, window: Series) -> Series:
-    """Return `window` preceded by the older part of `history`, or alone if the two do not connect."""
+    """Return `window` with the older readings of `history` prepended.
+
+    Return `window` unchanged if it does not continue `history` on the same time grid.
+    """
     reading_indices = np.flatnonzero(np.isfinite(window.values))
     if not len(reading_indices) or window.step != history.step:
         return window

@@ -20,13 +20,18 @@ from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint
 
 UNBOUNDED: Final = (-math.inf, math.inf)
 _MAX_ERROR_RATIO: Final = 1e9  # stands for infinity, which JSON cannot express
-_ROUNDING_ERROR: Final = 1e-12  # an error this small counts as 0, even if the interval has no width
+# an error this small counts as 0, even if the prediction interval has zero width
+_ROUNDING_ERROR: Final = 1e-12
 
 
 def to_forecast(
     metric: str, model: ForecastModel, prediction: Prediction, bounds: tuple[float, float] = UNBOUNDED
 ) -> Forecast:
-    """Return a prediction of `model` with its 80 % and 95 % intervals, clipped to the possible values of the metric."""
+    """Convert a prediction of `model` to a `Forecast` with 80 % and 95 % prediction intervals.
+
+    All values are clipped to `bounds`, the lowest and the highest value that the metric can have. In the result,
+    `models` is the name of the model, and `expected` holds one point per future step.
+    """
     naive = model.naive_forecast(len(prediction.times))
     columns = (prediction.median, *prediction.interval(0.8), *prediction.interval(0.95), naive)
     clipped = [np.clip(column, *bounds).tolist() for column in columns]
@@ -101,7 +106,8 @@ def to_insight(
 def with_outcome(insight: Insight, actual: float) -> Insight:
     """Return the insight with the actual value and the error ratio.
 
-    The error ratio is above 1 if the actual value lies outside the predicted 95 % interval.
+    The error ratio is the absolute error divided by the distance from the prediction to the bound of its 95 % interval,
+    on the side of the actual value. It is above 1 if the actual value lies outside the interval.
     """
     error = abs(actual - insight.predicted)
     margin = insight.high - insight.predicted if actual > insight.predicted else insight.predicted - insight.low

@@ -1,9 +1,11 @@
 """Detects the periods of a series, which seasonal decomposition (STL) needs as input.
 
-A pattern repeats every *period* steps. Each repetition is a *cycle*, and a position within the cycle is a *phase*.
+A *season* is a pattern that repeats every *period* steps. Each repetition is a *cycle*, and a position within the cycle
+is a *phase*.
 
 Candidate periods come from the calendar (hour, day, week) or from the periodogram. Each must pass a significance test.
-An F test finds a smooth curve. For calendar periods, a binomial test also finds a short event such as a nightly job.
+An F test detects a season that is a smooth curve. For calendar periods, a binomial test also detects a season that
+consists of a short event, such as a nightly job.
 """
 
 from __future__ import annotations
@@ -15,18 +17,22 @@ import numpy as np
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation, whiten
 
-MAX_KNOTS: Final = 48  # the F test describes a cycle by at most this many points: half-hours of a day
+MAX_KNOTS: Final = 48
+"""The maximum number of knots in the piecewise linear curve that the F test fits: one per half hour for a day."""
 
 _CALENDAR_SECONDS: Final = (3_600.0, 86_400.0, 604_800.0)  # hour, day, week
-_ALPHA: Final = 1e-3  # strict, because several candidates are tested
-_MIN_EXPLAINED_SHARE: Final = 0.1  # a season that explains less of the variance is not worth its parameters
+_ALPHA: Final = 1e-3  # the significance level; strict, because several candidates are tested
+_MIN_EXPLAINED_SHARE: Final = 0.1  # a season must explain this fraction of the variance to be worth modeling
 _MIN_CALENDAR_CYCLES: Final = 2
-_MIN_OTHER_CYCLES: Final = 3  # a period that the calendar does not suggest needs more evidence
-_MIN_READINGS: Final = 12  # fewer give the tests no power
+_MIN_OTHER_CYCLES: Final = 3  # a period other than an hour, a day or a week needs more evidence
+_MIN_READINGS: Final = 12  # with fewer readings, the tests have no statistical power
 _MAX_PEAKS: Final = 3  # the number of the periodogram's peaks that are tested
-_MULTIPLES: Final = (2, 3, 4)  # the highest peak is often a harmonic of the true period
-_JUMP_THRESHOLD: Final = 4.0  # in standard deviations of the step-to-step changes; noise rarely reaches this
-# The fraction of cycles that must have the jump. A job that skips more cycles really has a longer period.
+# These multiples of the period of a peak are tested too, because the peak is often a harmonic of the true period.
+_MULTIPLES: Final = (2, 3, 4)
+_JUMP_THRESHOLD: Final = 4.0
+"""A step-to-step change is a *jump* if it exceeds this many standard deviations of all changes. Noise rarely does."""
+# The fraction of cycles that must have a jump at the same phase. If the jump occurs in fewer cycles, its true period is
+# longer.
 _MIN_JUMP_SHARE: Final = 0.75
 _ROUNDING_ERROR: Final = 1e-12  # relative to a sum of squares
 
@@ -57,12 +63,12 @@ def find_periods(series: Series) -> tuple[int, ...]:
 def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> bool:
     """Test whether the values jump at the same phase of most cycles, as they do when a scheduled job starts.
 
-    Such an event can be too short for the `MAX_KNOTS` points of the F test. For periods of at most `MAX_KNOTS` steps,
-    the F test suffices and this function returns False.
+    The F test can miss such an event, because its curve has at most `MAX_KNOTS` knots per cycle. For periods of at most
+    `MAX_KNOTS` steps, the F test suffices and this function returns False.
 
-    If jumps came at random times, the number of jumps at one phase would be binomial. The p-value is the probability
-    that some phase gets as many jumps as the highest observed count. It is bounded by the sum over all phases
-    (Bonferroni).
+    If jumps came at random times, the number of jumps at one phase would be binomially distributed. The p-value is the
+    probability that any phase would then get at least the highest observed count. The sum of the probabilities for the
+    individual phases serves as an upper bound on it (Bonferroni).
 
     Args:
         values: Shape (n,); NaN marks a gap.
@@ -79,13 +85,13 @@ def has_recurring_jump(values: Floats, period: int, shorter_period: int = 1) -> 
     if threshold <= _ROUNDING_ERROR * float(np.nanmax(np.abs(values))):
         return False
     cycles_per_phase = np.nansum(by_cycle(is_present.astype(np.float64), period), axis=0)
-    directions = (changes > threshold, changes < -threshold)
-    for is_jump in directions:
+    jump_masks = (changes > threshold, changes < -threshold)
+    for is_jump in jump_masks:
         jumps = np.where(is_present, is_jump, np.nan)
         counts = np.nansum(by_cycle(jumps, period), axis=0)
-        best_count = np.max(counts, where=counts >= _MIN_JUMP_SHARE * cycles_per_phase, initial=0)
+        highest_count = np.max(counts, where=counts >= _MIN_JUMP_SHARE * cycles_per_phase, initial=0)
         rates = seasonal_means(jumps, shorter_period)[:period]
-        if len(directions) * np.sum(binom.sf(best_count - 1, cycles_per_phase, rates)) < _ALPHA:
+        if len(jump_masks) * np.sum(binom.sf(highest_count - 1, cycles_per_phase, rates)) < _ALPHA:
             return True
     return False
 
@@ -106,7 +112,10 @@ def seasonal_means(values: Floats, period: int) -> Floats:
 
 
 def detrended(values: Floats) -> Floats:
-    """Return the values minus their least-squares line. NaN stays NaN; fewer than three readings stay as they are."""
+    """Return the values minus their least-squares line.
+
+    NaN values remain NaN. If there are fewer than three readings, the values are returned unchanged.
+    """
     is_present = np.isfinite(values)
     if is_present.sum() < 3:
         return values
@@ -120,15 +129,17 @@ def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
 
     If multiples of that period are significant too, the longest of them is returned instead.
 
-    The series is prewhitened, since drift alone causes peaks at low frequencies. For white noise, the n/2 values of the
-    periodogram are exponentially distributed, so the largest exceeds mean × ln(n / 2α) with probability α (Fisher
-    1929). The mean is estimated from the median, which peaks do not affect.
+    The series is first prewhitened (its lag-1 autocorrelation is removed), since slow drift alone causes peaks at low
+    frequencies. For white noise, the n/2 values of the periodogram are exponentially distributed, so the largest
+    exceeds mean × ln(n / (2α)) with probability α (Fisher 1929). The mean is estimated from the median, which is robust
+    to peaks.
     """
     count = len(residuals)
     reading_indices = np.flatnonzero(np.isfinite(residuals))
     if len(reading_indices) < _MIN_READINGS or np.ptp(residuals[reading_indices]) == 0:
         return ()
-    # Interpolate the gaps. Zeros would look like jumps, which prewhitening amplifies until they hide the peaks.
+    # Interpolate the gaps. Filling them with zeros would create jumps, and prewhitening would amplify those jumps until
+    # they hid the peaks.
     values = np.interp(np.arange(count), reading_indices, residuals[reading_indices])
     prewhitened = values[1:] - estimate_autocorrelation(residuals).rho * values[:-1]
     power = np.abs(np.fft.rfft(prewhitened)) ** 2
@@ -149,7 +160,10 @@ def _periodogram_period(residuals: Floats) -> tuple[int, ...]:
 
 
 def _refine_period(values: Floats, estimate: float) -> int | None:
-    """Return the lag with the highest autocovariance near an estimate from the periodogram, whose grid is coarse."""
+    """Refine a period from the periodogram, whose resolution is coarse.
+
+    Return the lag near `estimate` that has the highest autocovariance, or None if no nearby lag is a valid period.
+    """
     count = len(values)
     resolution = max(1, int(np.ceil(estimate**2 / count)))
     shortest = max(2, int(estimate) - resolution)
@@ -162,38 +176,42 @@ def _refine_period(values: Floats, estimate: float) -> int | None:
 
 
 def _is_significant(values: Floats, period: int, min_cycles: int) -> bool:
-    """Test a periodic, piecewise linear curve against a constant with an F test.
+    """Test whether a periodic, piecewise linear curve fits the values significantly better than a constant (F test).
 
     The test uses generalized least squares with AR(1) errors. With ordinary least squares, autocorrelation alone would
-    pass for a daily pattern in nearly every series of two days.
+    be mistaken for a daily pattern in nearly every series that is two days long.
     """
     from scipy.stats import f as f_distribution
 
     positions = np.flatnonzero(np.isfinite(values))
     count = len(positions)
-    knots = min(period, MAX_KNOTS)
-    if period < 2 or len(values) < min_cycles * period or count < _MIN_READINGS or count <= knots:
+    knot_count = min(period, MAX_KNOTS)
+    if period < 2 or len(values) < min_cycles * period or count < _MIN_READINGS or count <= knot_count:
         return False
     readings = values[positions]
-    knot_position, fraction = np.divmod(positions % period * knots / period, 1)
-    knot = knot_position.astype(int)
-    knot_means = np.bincount(knot, readings) / np.maximum(np.bincount(knot), 1)
+    knot_position, fraction = np.divmod(positions % period * knot_count / period, 1)
+    knot_indices = knot_position.astype(int)
+    knot_means = np.bincount(knot_indices, readings) / np.maximum(np.bincount(knot_indices), 1)
     variance = float(np.var(readings))
-    if variance <= 0 or 1 - float(np.mean((readings - knot_means[knot]) ** 2)) / variance < _MIN_EXPLAINED_SHARE:
+    if (
+        variance <= 0
+        or 1 - float(np.mean((readings - knot_means[knot_indices]) ** 2)) / variance < _MIN_EXPLAINED_SHARE
+    ):
         return False
 
-    design = np.zeros((count, knots))
-    design[np.arange(count), knot] = 1 - fraction
-    design[np.arange(count), (knot + 1) % knots] += fraction
-    # Seasonal differences contain no season, whatever its shape, so they show the autocorrelation of the noise.
+    design = np.zeros((count, knot_count))
+    design[np.arange(count), knot_indices] = 1 - fraction
+    design[np.arange(count), (knot_indices + 1) % knot_count] += fraction
+    # Subtracting the previous cycle removes a season of any shape, so the differences show the autocorrelation of the
+    # noise.
     rho = estimate_autocorrelation(detrended(values[period:] - values[:-period])).rho
     columns = whiten(np.column_stack([readings, design]), positions.astype(np.float64), rho)
     rss_with_season = _residual_sum_of_squares(columns[:, 1:], columns[:, 0])
     rss_without_season = _residual_sum_of_squares(columns[:, 1:].sum(axis=1, keepdims=True), columns[:, 0])
     if rss_with_season <= _ROUNDING_ERROR * rss_without_season:
         return True
-    statistic = ((rss_without_season - rss_with_season) / (knots - 1)) / (rss_with_season / (count - knots))
-    return float(f_distribution.sf(statistic, knots - 1, count - knots)) < _ALPHA
+    statistic = ((rss_without_season - rss_with_season) / (knot_count - 1)) / (rss_with_season / (count - knot_count))
+    return float(f_distribution.sf(statistic, knot_count - 1, count - knot_count)) < _ALPHA
 
 
 def _residual_sum_of_squares(design: Floats, target: Floats) -> float:

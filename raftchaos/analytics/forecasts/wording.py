@@ -20,7 +20,7 @@ CONSTANT_SERIES: Final = "The series never changed."
 
 
 def duration(seconds: float) -> str:
-    """Format seconds in the largest unit of which there are at least two: `90 s`, `15 min`, `24 h`, `12 d`."""
+    """Format a duration in the largest unit that gives a value of at least 2: `90 s`, `15 min`, `24 h`, `12 d`."""
     for unit, size in _DURATION_UNITS:
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"
@@ -33,7 +33,7 @@ def reading_count(count: int) -> str:
 
 
 def order_name(order: Order) -> str:
-    """Name an order, for example `ARIMA(1,1,0) with drift`."""
+    """Format an ARIMA order, for example `ARIMA(1,1,0) with drift`."""
     name = f"ARIMA({order.p},{order.d},{order.q})"
     if order.constant and order.d > 0:
         return f"{name} with drift"
@@ -52,14 +52,14 @@ def model_name(periods: Sequence[int], order: Order, *, log_scale: bool) -> str:
 
 
 def interpolation_note(count: int) -> str:
-    """Say how many gaps were filled."""
+    """Return a sentence that says how many missing readings were interpolated."""
     if count == 1:
         return "1 missing reading was interpolated."
     return f"{count} missing readings were interpolated."
 
 
 def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:
-    """Say what to do about an insight. `bounds` are the lowest and the highest value that its metric can have."""
+    """Return the recommendation for an insight. `bounds` are the lowest and highest possible values of its metric."""
     if insight.limit is None or insight.crossing_probability is None:
         return _expected_range(insight, bounds)
     metric = insight.metric
@@ -78,6 +78,7 @@ def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:
 
 
 def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
+    """Return the recommendation for a metric without a limit: its predicted value, and which values are unexpected."""
     horizon = duration(insight.horizon_seconds)
     lowest_possible, highest_possible = bounds
     unexpected_ranges = []
@@ -87,10 +88,10 @@ def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
         unexpected_ranges.append(f"above {insight.high:.4g}")
     if not unexpected_ranges:
         return f"{insight.metric} varies too much to be predicted {horizon} ahead."
-    unexpected = "different" if insight.low == insight.high else " or ".join(unexpected_ranges)
+    unexpected_description = "different" if insight.low == insight.high else " or ".join(unexpected_ranges)
     return (
         f"No action needed: {insight.metric} should be about {insight.predicted:.4g} in {horizon}. "
-        f"If it turns out {unexpected}, check its anomalies and recent changes."
+        f"If it turns out {unexpected_description}, check its anomalies and recent changes."
     )
 
 

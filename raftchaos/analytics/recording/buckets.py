@@ -1,8 +1,8 @@
-"""Ring buffers of time buckets, whose memory is bounded whatever the number, order and timestamps of events.
+"""Ring buffers of time buckets. Their memory use is bounded, regardless of the events that are recorded.
 
 A *ring* holds the newest buckets of one resolution, as in RRDtool. A *time bucket* holds the event counts, latency
-histograms and gauges of one step of time. Each counter, such as the errors of one endpoint, is a *column* that runs
-through all buckets; see the module `columns`.
+histograms and gauges of one step of time. Each counter, such as the errors of one endpoint, is a *column* with one
+value per bucket; see the module `columns`. The bound on memory holds for any number, order and timestamps of events.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ GAUGES: Final = ("cpu_percent", "memory_percent", "disk_percent", "open_files", 
 
 
 class Resolution(NamedTuple):
-    """A ring's layout: `size` buckets of `step` seconds. `memory_share` is its fraction of the histogram memory."""
+    """A ring's layout: `size` buckets of `step` seconds.
+
+    `memory_share` is the ring's fraction of the memory budget for latency histograms.
+    """
 
     step: int
     size: int
@@ -40,7 +43,8 @@ RESOLUTIONS: Final = (
     Resolution(3600, 720, 0.12),  # thirty days
     Resolution(86_400, 366, 0.06),  # a year
 )
-_MIN_UINT64_STEP_SECONDS: Final = 3600  # Buckets of at least this step may count more than 2^32 events.
+# Buckets this long or longer need 64-bit counters, as counts can exceed 2^32.
+_MIN_UINT64_STEP_SECONDS: Final = 3600
 _EMPTY: Final = -1
 
 
@@ -67,13 +71,16 @@ class Ring:
         self._max_count = min(int(np.iinfo(self.counts.dtype).max), MAX_COUNT)  # Counts saturate at this value.
 
     def retains(self, numbers: Ints, present: float) -> npt.NDArray[np.bool_]:
-        """Return a mask of the bucket numbers that are neither expired nor too far in the future at `present`."""
+        """Return a mask of the bucket numbers that are neither expired nor too far in the future.
+
+        `present` is the current time in seconds since the epoch.
+        """
         return (numbers > present // self.step - self.size) & (
             numbers <= (present + limits.MAX_EVENT_CLOCK_SKEW) // self.step
         )
 
     def claim_slot(self, at: float, present: float) -> int | None:
-        """Return the slot for time `at`, or None if that time is outside the range that is retained at `present`.
+        """Return the slot for time `at`, or None if the ring does not retain that time. `present` is the current time.
 
         The slot is cleared if it holds an older bucket. It is also cleared if its bucket is more than
         `limits.MAX_EVENT_CLOCK_SKEW` in the future, since such a bucket was written while the clock was wrong.
@@ -131,9 +138,9 @@ class Ring:
 
         Args:
             slot: The position of the time bucket in the ring.
-            names: For everything that is counted, its dimension (such as `endpoint`), its name and its event column.
-                The error column follows the event column.
-            owners: The name of each endpoint that has a histogram, by the endpoint's serial number.
+            names: One (dimension, name, column) tuple for each counted name, such as `("endpoint", "/cart", 4)`.
+                `column` holds the name's event count, and `column + 1` holds its error count.
+            owners: Endpoint names, keyed by serial number. A histogram's `owner` is the serial number of its endpoint.
         """
         number = int(self.numbers[slot])
         traffic = TrafficBucket(number * self.step, self.step)

@@ -1,8 +1,9 @@
 """Limits on cardinality: how many distinct names are counted, and which endpoints get their own histograms.
 
+A *dimension* is an attribute by which events are counted, such as endpoint or node. A *name* is one of its values.
+
 `BusiestEndpoints` selects the top endpoints by exponentially decayed event counts. `NameTable` maps the names of one
-*dimension*, such as endpoints or nodes, to a bounded range of integer IDs. Names that do not fit are counted together
-under the name OTHER.
+dimension to a bounded range of integer IDs. Once all IDs are taken, further names are counted together as OTHER.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raftchaos.core.stats.traffic_bucket import OTHER
 _HALF_LIFE_SECONDS: Final = 3600.0
 _RESELECT_INTERVAL_SECONDS: Final = 60.0
 _HYSTERESIS_FACTOR: Final = 1.5
-"""An endpoint must be this many times as busy as the selected one that it replaces, or the two would keep swapping."""
+"""An endpoint replaces a selected endpoint only if it is this many times as busy, so the two do not keep swapping."""
 NO_NAME = -1
 """The ID of the empty name, which means that an event has no value in this dimension."""
 
@@ -46,7 +47,7 @@ class BusiestEndpoints:
         self._decayed_at = 0.0
 
     def add(self, counts: Ints, at: float) -> None:
-        """Add the events of time `at`, given as a count per endpoint ID. Late events are decayed by their age."""
+        """Add the events that occurred at time `at`, given as a count per endpoint ID. Older events get less weight."""
         present = self._present()
         keep_selection = len(self.selected) >= limits.MAX_LATENCY_ENDPOINTS
         is_reselection_due = not 0 <= present - self._decayed_at < _RESELECT_INTERVAL_SECONDS
@@ -92,9 +93,9 @@ def _decay_factor(seconds: float) -> float:
 class NameTable:
     """Assigns IDs, starting at 1, to at most `capacity` names. Further names are *rejected* and share OTHER's ID, 0.
 
-    When a name has had no events for an hour, its ID can be reassigned to a rejected name. Each name therefore also
-    gets a *serial number*. Serial numbers are never reused, so they distinguish names that held the same ID at
-    different times.
+    When a name has had no events for an hour, its ID can be reassigned to a rejected name. An ID alone is therefore
+    ambiguous over time, so each name also gets a *serial number*. Serial numbers are never reused, and distinguish
+    names that held the same ID at different times.
     """
 
     def __init__(self, capacity: int, last_event_times: Floats, on_evict: Callable[[int], None]) -> None:
@@ -122,17 +123,18 @@ class NameTable:
         return self._ids.get(name)
 
     def ids_for(self, names: Iterable[str], count: int) -> Ints:
-        """Return the IDs of `count` names as an array. New names get an ID while free ones remain."""
+        """Return the IDs of `names` as an array. `count` is the number of names. See `id_for`."""
         return np.fromiter(map(self._ids.__getitem__, names), dtype=np.int64, count=count)
 
     def id_for(self, name: str) -> int:
-        """Return the ID of a name. A new name gets an ID while free ones remain."""
+        """Return the ID of a name. A new name gets a free ID, or OTHER's ID if none is left."""
         return self._ids[name]
 
     def replace_idle_names(self, at: float) -> None:
-        """Reassign to rejected names the IDs that have had no events in the hour before `at`.
+        """Give each rejected name an idle ID, as long as there is one.
 
-        This invalidates IDs that were looked up earlier.
+        An ID is idle if it has had no events in the hour before `at`. This call invalidates IDs that were looked up
+        earlier.
         """
         rejected_names = self._rejected
         self._rejected = {}
@@ -182,7 +184,10 @@ class NameTable:
 
 
 class _IdLookup(dict[str, int]):
-    """A dict that assigns IDs to missing names. A dict lookup is several times faster than a Python method call."""
+    """A dict that assigns an ID to a missing name on lookup.
+
+    Known names then need only a dict lookup, which is several times faster than a call to a Python method.
+    """
 
     def __init__(self, assign_id: Callable[[str], int]) -> None:
         super().__init__({"": NO_NAME, OTHER: 0})
