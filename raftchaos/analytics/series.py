@@ -14,7 +14,7 @@ Floats = npt.NDArray[np.float64]
 MAD_TO_SIGMA = 1.4826
 """The factor that converts the median absolute deviation (MAD) of normal data to its standard deviation."""
 MAX_MAGNITUDE = 1e100
-"""A bound on values that keeps their squares finite."""
+"""An upper bound on the absolute values of a series, chosen so that their squares do not overflow."""
 _STEP_TOLERANCE = 1e-6
 """The fraction of a step by which rounding may shift a timestamp."""
 

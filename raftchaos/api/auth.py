@@ -1,10 +1,12 @@
 """Authentication and role-based authorization of API requests.
 
-A *peer* is a running `raftchaos peer`, and a *caller* is the user, program or other peer that sends it a request.
+A *peer* is a running `raftchaos peer`. The cluster's state lists each member peer as a *node*. A *caller* is the user,
+program or other peer that sends a request to this peer.
 
-`Guard` wraps every handler. It identifies the caller by the user of a Unix socket, a bearer token or a TLS client
-certificate. It then checks the caller's role, and rejects addresses that fail to authenticate too often. It also
-protects against cross-site requests and DNS rebinding. Finally, its *fair queue* shares the CPU time among callers.
+`Guard` wraps every handler. It identifies the caller by a bearer token, by a TLS client certificate, or, on the Unix
+socket, by the OS user of the connecting process. It then checks the caller's role, and rejects addresses with too many
+failed authentications. It also protects against cross-site requests and DNS rebinding. Finally, it runs the handler
+through a *fair queue*, which shares the CPU time among callers.
 """
 
 from __future__ import annotations
@@ -37,9 +39,9 @@ from raftchaos.model.state.roles import Role
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
-# After this many failed authentications, an address gets TooManyFailures.
+# After this many failed authentications in a minute, further failures from the address raise TooManyFailures.
 _MAX_FAILURES_PER_MINUTE: Final = 20
-_PEER_CREDENTIALS: Final = struct.Struct("3i")  # struct ucred: pid, uid, gid.
+_PEER_CREDENTIALS: Final = struct.Struct("3i")  # The result of SO_PEERCRED, `struct ucred`: pid, uid, gid.
 _MAX_QUOTED_HOST_CHARS: Final = 200
 _HOST_CACHE_SIZE: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
 
@@ -49,11 +51,11 @@ class ListenerPolicy:
     """The authentication rules of one listening socket."""
 
     local: bool = False
-    """Whether this is the Unix socket, which only root and the peer's own user may use."""
+    """Whether this is the Unix socket, which only root and the OS user that runs raftchaos may use."""
     insecure: bool = False
     """Whether the peer runs with `--insecure`, which makes every caller an admin."""
     hosts: frozenset[str] = frozenset()
-    """The accepted host names in lower case, in addition to `localhost`, the node's name and any IP address."""
+    """The accepted host names in lower case, in addition to `localhost`, this peer's name and any IP address."""
     metrics_allow: tuple[str, ...] = ()
     """The networks from which the metrics can be scraped without a token."""
 
@@ -66,6 +68,7 @@ def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> 
     if caller.token:
         token = state.access.tokens.get(caller.token)
         return token is not None and token.expires_ms > clock.wall() * 1000
+    # Only peers use the plain CERTIFICATE method. The certificate of a user has a token ID, and was checked above.
     return caller.auth_method != CERTIFICATE or caller.name in state.nodes
 
 
@@ -137,7 +140,8 @@ class Guard:
                     return await handler(request)
                 queue_key = caller.key if caller else (request.remote or "")
                 return await self._fair_queue.run(queue_key, handler(request))
-            except Unauthenticated as error:  # The join handler raises this for a wrong join token. Count it too.
+            # The handler for joining the cluster raises this for a wrong join token. Count that failure too.
+            except Unauthenticated as error:
                 if not self._policy.local:
                     self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
                 raise
@@ -149,7 +153,7 @@ class Guard:
     # ---- Authentication
 
     def _authenticate(self, request: web.Request) -> Caller | None:
-        """Return the caller, or None without credentials. Raise Unauthenticated for invalid credentials."""
+        """Return the caller, or None if the request has no credentials. Raise Unauthenticated if they are invalid."""
         if self._policy.local:
             return self._caller_from_socket(request)
         address = (request.remote or "")[: limits.MAX_CALLER_LENGTH]
@@ -185,6 +189,7 @@ class Guard:
     def _caller_from_token(self, authorization: Sequence[str], address: str) -> Caller | None:
         if len(authorization) != 2 or authorization[0].lower() != "bearer":
             return None
+        # A token may be followed by "@" and the fingerprint of the cluster's certificate authority.
         id_and_secret = parse_api_token(authorization[1].partition("@")[0])
         if id_and_secret is None:
             return None
@@ -199,13 +204,14 @@ class Guard:
         subject = subject_of(certificate)
         if subject is None:
             return None
-        cluster = self._services.cluster
+        cluster_id = self._services.cluster
         nodes = self._services.state.nodes
-        if subject.kind != PEER and subject.cluster == cluster:
+        if subject.kind != PEER and subject.cluster == cluster_id:
+            # For a user's certificate, `kind` is the user's role.
             return self._if_valid(Caller(subject.names[0], subject.kind, address, f"{CERTIFICATE}:{subject.id}"))
         for name in subject.names:
             if name in nodes and not peer_mismatch(
-                subject, cluster=cluster, name=name, directory=nodes[name].data_directory_id
+                subject, cluster=cluster_id, name=name, directory=nodes[name].data_directory_id
             ):
                 return Caller(name, Role.ADMIN, address, CERTIFICATE)
         return None
@@ -241,9 +247,11 @@ class Guard:
 def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     """Return whether the request bypasses the fair queue.
 
-    Callers with at least the operator role bypass the queue, since they could stop all experiments anyway. The
-    exception is a read by another peer. A peer reads on behalf of its own callers, who may have sent their request to
-    every peer.
+    Callers with at least the operator role bypass the queue. Throttling them would protect nothing, since they could
+    stop all experiments anyway.
+
+    Other peers act as admins, but their reads are still queued. A peer reads on behalf of its own callers, and such a
+    caller may have sent the same request to every peer.
     """
     is_read_by_peer = caller.auth_method == CERTIFICATE and request.method == "GET"
     return caller.allows(Role.OPERATOR) and not is_read_by_peer

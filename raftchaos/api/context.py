@@ -27,7 +27,7 @@ from raftchaos.http_server.validator_pool import ValidatorPool
 T = TypeVar("T")
 
 CATCH_UP_TIMEOUT_SECONDS = 1.0
-"""The longest time that a read waits for this peer to reach a Raft index that the caller has seen elsewhere."""
+"""The longest time that a read waits for this peer to reach a Raft index that the caller has seen at another peer."""
 CATCH_UP_POLL_SECONDS = 0.02
 
 MAX_RAFT_INDEX = 2**62
@@ -35,7 +35,7 @@ MAX_RAFT_INDEX = 2**62
 
 @dataclass(slots=True)
 class Context:
-    """The peer that the server exposes, and the resources that all of its requests share."""
+    """The interface to this peer, and the resources that all API requests share."""
 
     services: PeerServices
     clock: Clock
@@ -49,7 +49,7 @@ class Context:
 
     @property
     def envelope_after_write(self) -> EnvelopeFields:
-        """The envelope for the response to a write: the applied Raft index, which already covers that write."""
+        """The envelope for the response to a write. It holds the applied Raft index, which includes the write."""
         return {"index": self.services.applied_index}
 
     def now_ms(self) -> int:
@@ -69,8 +69,9 @@ class StateRead:
 async def read_state(context: Context, request: web.Request) -> StateRead:
     """Return the replicated state with the consistency that the request asks for.
 
-    `?consistency=strong` makes the read linearizable. `?atLeast=INDEX` waits up to a second for an index that the
-    caller has seen at another peer, and marks the result as stale if this peer has not reached it by then.
+    `?consistency=strong` makes the read linearizable. With `?atLeast=INDEX`, the caller passes a Raft index that it has
+    seen at another peer. The read waits up to a second for this peer to reach that index, and is marked as stale if the
+    wait times out.
 
     Raises:
         NoQuorum: A linearizable read was requested, but no majority is available.
@@ -95,7 +96,7 @@ async def read_state(context: Context, request: web.Request) -> StateRead:
 async def await_write(context: Context, write: Awaitable[T]) -> T:
     """Return the result of a write. If it raises NoQuorum, add the names of the unreachable peers to the error.
 
-    There is no timeout here, because `PeerServices` already limits the duration of a write. A second timer would make
+    `PeerServices` already enforces a timeout on every write. Do not add a second timeout, which would make
     each write about 5% more expensive.
     """
     try:
@@ -110,7 +111,7 @@ def json_response(data: Any, *, status: int = 200, headers: dict[str, str] | Non
     """Return a response with `data` encoded as JSON."""
     try:
         body = msgspec.json.encode(data)
-    except UnicodeEncodeError:  # A file name on this machine may not be valid Unicode.
+    except UnicodeEncodeError:  # `data` may contain a file name that is not valid Unicode.
         text = json.dumps(msgspec.to_builtins(data), ensure_ascii=False, separators=(",", ":"))
         body = text.encode("utf-8", "replace")
     return web.json_response(body=body, status=status, headers=headers)

@@ -1,11 +1,11 @@
 """The stream of cluster events.
 
 `EventFeed` lets any number of readers follow this process's event log, each at its own pace. The log is bounded, so a
-reader that falls behind receives a *gap*, which gives the range of events that the reader has missed.
+reader that falls behind receives a *gap*: a message with the range of events that the reader has missed.
 
-The handler `events` sends the feed to HTTP clients as server-sent events. An event's id is the Raft index that produced
-the event, plus the event's number within that index. Ids are therefore the same at every *peer* (member of the
-cluster).
+The handler `events` sends the feed to HTTP clients as server-sent events. An event's id is a pair: the index of the
+Raft log entry that produced the event, and the event's number among the events of that entry. Every *peer* (member of
+the cluster) applies the same Raft log, so an event has the same id at every peer.
 """
 
 from __future__ import annotations
@@ -51,11 +51,11 @@ class EventFeed:
         self._wake_readers()
 
     async def stream(self, after: EventId | None) -> AsyncGenerator[Event | EventGap, None]:
-        """Yield events until the feed is closed, and an `EventGap` for each range that the log no longer has.
+        """Yield events until the feed is closed. Yield an `EventGap` for each range of events that the log has dropped.
 
         Args:
-            after: The id of the event after which to start, or None for new events only. This peer may not have
-                received that event yet.
+            after: The id of the event after which to start, or None for new events only. The id may be that of an
+                event that this peer has not received yet.
         """
         position = EventId(*self._log.last_position) if after is None else after
         while not self._closed:
@@ -86,6 +86,7 @@ async def events(context: Context, request: web.Request) -> web.StreamResponse:
     becomes invalid, or when the server stops.
     """
     last_event_id = request.headers.get("Last-Event-ID") or request.query.get("after")
+    # Without an id from the client, start after all events of the most recently applied Raft entry.
     after = (
         EventId.parse(last_event_id) if last_event_id else EventId(context.services.applied_index, LAST_EVENT_NUMBER)
     )
@@ -111,7 +112,7 @@ async def _serve_stream(context: Context, request: web.Request, after: EventId) 
                     await _write_chunk(response, chunk)
             await response.write_eof()
         except (ConnectionError, TimeoutError):
-            # The client is gone or too slow. It can resume from its last id at any peer.
+            # The client is gone or too slow. It can reconnect to any peer and resume from its last event id.
             response.force_close()
             _abort_connection(request)
     return response
@@ -125,8 +126,11 @@ async def _write_chunk(response: web.StreamResponse, chunk: bytes) -> None:
 async def _stream_chunks(
     context: Context, request: web.Request, source: AsyncGenerator[Event | EventGap, None], position: EventId
 ) -> AsyncGenerator[bytes, None]:
-    """Yield the encoded events that match the request, any gaps, and heartbeats while the stream is idle."""
-    task = request.query.get("task")
+    """Yield the encoded events and gaps, with heartbeats while the stream is idle.
+
+    If the request has `?task=ID`, only the events of that task (an accepted experiment) are included.
+    """
+    task_id = request.query.get("task")
     caller = CALLER.get()
     loop = asyncio.get_running_loop()
     last_write_at = loop.time()
@@ -148,8 +152,9 @@ async def _stream_chunks(
                 except StopAsyncIteration:
                     return
                 next_event = None
+                # A gap extends from `after` to `before`, so the stream continues from `before`.
                 position = event.before if isinstance(event, EventGap) else EventId(event.index, event.number)
-                if isinstance(event, EventGap) or task is None or event.task == task:
+                if isinstance(event, EventGap) or task_id is None or event.task == task_id:
                     yield encode(_to_sse_message(event))
                     last_write_at = loop.time()
             elif loop.time() - last_write_at >= limits.SSE_HEARTBEAT_INTERVAL:

@@ -1,7 +1,7 @@
-"""The periods in which the faults of tasks were active, for the analysis of their impact.
+"""Finds the periods in which the faults of tasks were active. The analysis of a task's impact uses these periods.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. A run is *granted* when the leader
-allows it to inject its faults, and *active* once it has done so.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. A run is *granted* when the cluster's
+leader allows it to inject its faults, and *active* once it has injected them.
 """
 
 from __future__ import annotations
@@ -21,9 +21,11 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
         Refused: No fault of the task is known to have been active.
     """
     runs = [run for step in task.steps for run in step.runs if run.active_ms or run.granted_ms]
+    # `shed` names the details that were omitted to limit the size of the stored task.
     omitted_details = task.shed or ()
     if not runs and "runs" in omitted_details and task.started_ms:
-        # The stored summary omits the runs because there were too many, so use the times of the whole task.
+        # There were too many runs to store, so use the times of the whole task. `recovering_ms` is the time at which
+        # the task began its recovery, which follows the faults.
         return task.started_ms / 1000, (task.recovering_ms or task.ended_ms) / 1000
     if not runs:
         raise Refused(f"no fault of {task.id} was active, so it had no impact", hint="try again once it is running")
@@ -32,17 +34,17 @@ def fault_period(task: TaskView, now_ms: int) -> tuple[float, float]:
 
 
 def other_fault_periods(state: ClusterState, task: str, since: float, now_ms: int) -> list[tuple[float, float]]:
-    """Return the fault periods of all other tasks in the cluster that had not ended before `since`.
+    """Return the fault periods of all tasks that had not ended before `since`, except the task whose ID is `task`.
 
     `since` and the periods are in seconds since the epoch.
     """
     periods = []
     # Visit the unfinished tasks first, then the finished ones from newest to oldest, so that the loop can stop early.
-    for other_task in [*state.tasks, *reversed(state.finished_tasks)]:
-        view = find_task(state, other_task, now_ms)
-        if view.ended_ms and view.ended_ms / 1000 < since:
+    for other_task_id in [*state.tasks, *reversed(state.finished_tasks)]:
+        other_task = find_task(state, other_task_id, now_ms)
+        if other_task.ended_ms and other_task.ended_ms / 1000 < since:
             break
         with contextlib.suppress(Refused):  # A task whose faults were never active has no period.
-            if other_task != task:
-                periods.append(fault_period(view, now_ms))
+            if other_task_id != task:
+                periods.append(fault_period(other_task, now_ms))
     return periods

@@ -1,6 +1,6 @@
 """Forwarding of requests that only one node can serve, such as requests about that node's proxies.
 
-Each node is served by its own *peer*, a running `raftchaos peer`.
+A *node* is a member of the cluster. Each node runs its own API server.
 """
 
 from __future__ import annotations
@@ -17,13 +17,17 @@ from raftchaos.errors import Unreachable
 from raftchaos.http_server.bodies import read_body
 
 _FORWARDED_PARAMETER: Final = "passed"
-"""The query parameter that marks a forwarded request, which prevents forwarding loops."""
+"""The query parameter that marks a request as already forwarded.
+
+A marked request is never forwarded again, which prevents forwarding loops.
+"""
 
 
 def forward_to_node(handler: RouteHandler) -> RouteHandler:
-    """Wrap a handler so that a request with `?node=NAME` is forwarded to the peer of that node.
+    """Wrap a handler so that a request with `?node=NAME` is forwarded to the node of that name.
 
-    The other peer sees this peer as the caller, so the role of the original caller must already have been checked.
+    The receiving node sees this node as the caller. The role of the original caller must therefore be checked before
+    the wrapped handler runs.
     """
 
     @wraps(handler)
@@ -33,7 +37,7 @@ def forward_to_node(handler: RouteHandler) -> RouteHandler:
         if node == services.name:
             return await handler(context, request)
         body = await read_body(request)
-        target = f"{request.raw_path}&{_FORWARDED_PARAMETER}=true"
+        forwarded_path = f"{request.raw_path}&{_FORWARDED_PARAMETER}=true"
         if node not in services.state.nodes:
             raise node_not_found(node)
         if _FORWARDED_PARAMETER in request.query:
@@ -41,6 +45,6 @@ def forward_to_node(handler: RouteHandler) -> RouteHandler:
                 f"the address of {node} leads to {services.name} instead",
                 hint=f"start {node} with --advertise and its own address",
             )
-        return web.json_response(body=await services.peers.forward(node, request.method, target, body))
+        return web.json_response(body=await services.peers.forward(node, request.method, forwarded_path, body))
 
     return handle_or_forward

@@ -1,8 +1,9 @@
 """The layout of the counters that are kept for each interval of time. A *column* is the index of one counter.
 
 A *dimension* is an attribute by which events are counted, such as endpoint or status, and a *name* is one of its
-values. Each name has two columns: one for its events and one for its errors. Names beyond the capacity of a dimension
-are counted together as OTHER.
+values. Each name has two columns: one for its events and one for its errors. A dimension holds a limited number of
+names. Any further names are counted together under the catch-all name OTHER, which has the dimension's first two
+columns.
 """
 
 from __future__ import annotations
@@ -19,13 +20,22 @@ from raftchaos.core.stats.traffic_bucket import DIMENSIONS, RATE_LIMITED, REQUES
 EVENTS = 0
 """The column that counts all events."""
 ERRORS = 1
-"""The column that counts all errors. Also the offset from any event column to its error column."""
+"""The column that counts all errors.
+
+The same constant also serves as an offset: adding it to any event column gives the matching error column.
+"""
 _FIRST_DIMENSION_COLUMN = 2
 
 
 @dataclass(frozen=True, slots=True)
 class Dimension:
-    """A dimension's table of names, and the first of its columns."""
+    """The names of one dimension, and the position of their columns.
+
+    Attributes:
+        name: The dimension's own identifier, such as `endpoint`.
+        names: The dimension's values, such as the individual endpoints, each with an integer ID.
+        first_column: The event column of OTHER, whose ID is 0.
+    """
 
     name: str
     names: NameTable
@@ -61,7 +71,7 @@ class Columns:
             )
             first_column = end_column
         types = self.dimensions["type"].names
-        # These types are never evicted, so that queries for them always succeed.
+        # An infinite last event time keeps these types from being evicted as idle, so queries for them always succeed.
         for event_type in (REQUEST, RATE_LIMITED, SHAPED):
             types.last_event_times[types.id_for(event_type)] = np.inf
 
@@ -69,12 +79,12 @@ class Columns:
         """Return the columns to increment for the aggregated counts in `traffic`, and the amount for each column."""
         errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
         amounts = {EVENTS: traffic.events, ERRORS: errors}
-        for dimension, counts in traffic.counts.items():
-            table = self.dimensions[dimension]
+        for dimension_key, counts in traffic.counts.items():
+            dimension = self.dimensions[dimension_key]
             for name, (events, name_errors) in counts.items():
-                name_id = table.names.id_for(name)
+                name_id = dimension.names.id_for(name)
                 if name_id != NO_NAME:
-                    column = table.column(name_id)
+                    column = dimension.column(name_id)
                     amounts[column] = amounts.get(column, 0) + events
                     amounts[column + 1] = amounts.get(column + 1, 0) + name_errors
         return np.fromiter(amounts, np.int64, len(amounts)), np.fromiter(amounts.values(), np.int64, len(amounts))
@@ -84,20 +94,23 @@ class Columns:
         self._last_event_times[columns] = np.maximum(self._last_event_times[columns], at)
 
     def replace_idle_names(self, at: float) -> None:
-        """Replace idle names in every dimension. See `NameTable.replace_idle_names`."""
-        for table in self.dimensions.values():
-            table.names.replace_idle_names(at)
+        """In every dimension, evict the names that are idle at time `at` and give their columns to new names.
+
+        See `NameTable.replace_idle_names`.
+        """
+        for dimension in self.dimensions.values():
+            dimension.names.replace_idle_names(at)
 
     @property
     def used_count(self) -> int:
         """The number of columns in use."""
-        return _FIRST_DIMENSION_COLUMN + 2 * sum(len(table.names) for table in self.dimensions.values())
+        return _FIRST_DIMENSION_COLUMN + 2 * sum(len(dimension.names) for dimension in self.dimensions.values())
 
     def named_columns(self) -> Iterator[tuple[str, str, int]]:
         """Yield the dimension, name and event column of every name."""
-        for dimension, table in self.dimensions.items():
-            for name_id, name in enumerate(table.names.names):
-                yield dimension, name, table.column(name_id)
+        for dimension_key, dimension in self.dimensions.items():
+            for name_id, name in enumerate(dimension.names.names):
+                yield dimension_key, name, dimension.column(name_id)
 
     def _eviction_callback(self, first_column: int) -> Callable[[int], None]:
         """Return a callback that moves the counts of an evicted name to its dimension's OTHER columns."""

@@ -15,18 +15,19 @@ from raftchaos.core.stats.traffic_bucket import DIMENSIONS
 from raftchaos.errors import UsageError
 
 MAX_TIMESTAMP: Final = 2**35
-"""The limit for timestamps in seconds since the epoch. It rejects milliseconds that were passed by mistake."""
+"""The upper limit for timestamps, in seconds since the epoch. It catches timestamps given in milliseconds."""
 _MIN_ERROR_STATUS: Final = 500
 _STATUS_NAMES: Final = ["", *map(str, range(1, 1000))]
 NameColumn = str | Sequence[str]
-"""A column of names: either one name for all events, or one name per event."""
+"""A column of names, such as endpoints or event types: either one name for all events, or one name per event."""
 
 
 class ChaosEvent(NamedTuple):
     """An occurrence such as a request, a fault's effect, a rate limit being hit, or traffic shaping of a response.
 
-    `at` is in seconds since the epoch. An empty name, a status of 0 or a latency of NaN means that the event has no
-    such attribute. An event counts as an error if `error` is set or its status is 500 or above.
+    `at` is in seconds since the epoch. The values of the string fields are called *names*. An empty name, a status of 0
+    or a latency of NaN means that the event has no such attribute. An event counts as an error if `error` is set or its
+    status is 500 or above.
     """
 
     at: float
@@ -44,10 +45,12 @@ class ChaosEvent(NamedTuple):
         at, event_type, fault, endpoint, protocol, node, status, latency, _ = self
         try:
             names = (event_type, fault, endpoint, protocol, node)
-            text = "".join(names)  # `join` accepts only strings, and is faster than checking each type.
+            joined_names = "".join(names)  # `join` accepts only strings, and is faster than checking each type.
             names_fit = (
-                len(text) <= limits.MAX_EVENT_NAME_LENGTH or max(map(len, names)) <= limits.MAX_EVENT_NAME_LENGTH
+                len(joined_names) <= limits.MAX_EVENT_NAME_LENGTH
+                or max(map(len, names)) <= limits.MAX_EVENT_NAME_LENGTH
             )
+            # Unlike `latency >= 0`, `not latency < 0` accepts NaN, which marks a missing latency.
             is_valid = (
                 0 <= at < MAX_TIMESTAMP and event_type != "" and names_fit and 0 <= status < 1000 and not latency < 0
             )
@@ -73,11 +76,15 @@ def _describe_invalid_event(event: ChaosEvent) -> str:
     numeric_types = (int, float)
     if not isinstance(event.at, numeric_types) or not 0 <= event.at < MAX_TIMESTAMP:
         return f"found {event.at!r:.40} as the time of an event, expected seconds since the epoch"
-    for name in ("type", "fault", "endpoint", "protocol", "node"):
-        value = getattr(event, name)
-        if not isinstance(value, str) or len(value) > limits.MAX_EVENT_NAME_LENGTH or (name == "type" and not value):
+    for field_name in ("type", "fault", "endpoint", "protocol", "node"):
+        value = getattr(event, field_name)
+        if (
+            not isinstance(value, str)
+            or len(value) > limits.MAX_EVENT_NAME_LENGTH
+            or (field_name == "type" and not value)
+        ):
             return (
-                f"found {value!r:.40} as the {name} of an event, "
+                f"found {value!r:.40} as the {field_name} of an event, "
                 f"expected a name of at most {limits.MAX_EVENT_NAME_LENGTH} characters"
             )
     if not isinstance(event.status, int) or not 0 <= event.status < 1000:
@@ -126,9 +133,9 @@ class Batch(NamedTuple):
         if (latency < 0).any():
             raise UsageError("negative latency in the batch: expected milliseconds, or NaN for a missing latency")
         names = {
-            name: _name_column(name, columns[name], count)
-            for name in DIMENSIONS
-            if name in columns and name != "status"
+            dimension: _name_column(dimension, columns[dimension], count)
+            for dimension in DIMENSIONS
+            if dimension in columns and dimension != "status"
         }
         if "status" in columns:
             names["status"] = status_names(status)
@@ -137,7 +144,10 @@ class Batch(NamedTuple):
 
     def rows(self, begin: int, end: int) -> Batch:
         """Return the events from index `begin` up to, but not including, `end`."""
-        names = {name: value if isinstance(value, str) else value[begin:end] for name, value in self.names.items()}
+        names = {
+            dimension: column if isinstance(column, str) else column[begin:end]
+            for dimension, column in self.names.items()
+        }
         return Batch(self.at[begin:end], names, self.latency_ms[begin:end], self.error[begin:end])
 
 
@@ -163,7 +173,10 @@ def _numeric_column(values: Any, default: Any, count: int, dtype: Any) -> npt.ND
 
 
 def _name_column(name: str, values: Any, count: int) -> NameColumn:
-    """Validate a column of names. Only distinct values are checked, since there are few even in a large batch."""
+    """Validate and return the column `values`. `name` is the column's dimension, such as `endpoint`.
+
+    Only the distinct values are checked, since even a large batch has few of them.
+    """
     if isinstance(values, str):
         distinct = {values}
     else:

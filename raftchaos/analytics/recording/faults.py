@@ -30,8 +30,9 @@ class KnownFault(Record, frozen=True):
     def explains(self, time: float, nodes: Iterable[str], services: Iterable[str]) -> bool:
         """Return whether this fault could have caused an observation at `time` on these nodes and services.
 
-        The fault must be active or have ended recently, and must affect one of the nodes and one of the services. An
-        empty `nodes` or `services` matches every fault.
+        At `time`, the fault must be active or have ended at most `AFTERMATH_SECONDS` earlier. It must also affect one
+        of the nodes and one of the services. If the argument `nodes` or `services` is empty, that argument is not
+        checked.
         """
         explains_until = time if self.end is None else self.end + AFTERMATH_SECONDS
         if not self.start <= time <= explains_until:
@@ -55,8 +56,8 @@ class FaultHistory:
     def update(self, faults: Iterable[KnownFault]) -> None:
         """Add active or ended faults, replacing those with the same ID.
 
-        Beyond the limit, the faults that were reported first are evicted. Their own timestamps are not used for this,
-        because those may be wrong.
+        If there are more than `_MAX_FAULTS` faults, the least recently reported ones are evicted. Eviction ignores the
+        faults' own timestamps, because those may be wrong.
         """
         for fault in faults:
             self._faults.pop(fault.id, None)
@@ -65,15 +66,15 @@ class FaultHistory:
             del self._faults[fault_id]
 
     def set_active(self, faults: Iterable[KnownFault], present: float) -> None:
-        """Record that exactly these faults are active. Any other active fault ends at `present`."""
+        """Record that exactly these faults are active. Any other active fault ends at `present`, the current time."""
         active = {fault.id: fault for fault in faults}
         ended = [replace(fault, end=present) for fault in self if fault.end is None and fault.id not in active]
         self.update([*ended, *active.values()])
 
     def snapshot(self, present: float) -> list[KnownFault]:
-        """Return all faults for saving, with the active ones marked as ending at `present`.
+        """Return all faults for saving, with the active ones marked as ending at `present`, the current time.
 
         Otherwise a fault whose end is never reported would stay active forever. A fault that is still active after a
-        restart is reported again.
+        restart will be passed to `set_active` again.
         """
         return [fault if fault.end is not None else replace(fault, end=present) for fault in self]

@@ -21,7 +21,7 @@ _INDEX_OFFSET: Final = -np.log(MIN_VALUE) * INDEX_SCALE
 BUCKET_VALUES: Final = np.array([bucket_value(bucket) for bucket in range(BUCKET_COUNT)])
 _EMPTY_ARRAY: Final[Ints] = np.zeros(0, dtype=np.int64)
 _MAX_HISTOGRAMS: Final = 64
-# The histogram count takes 4 bytes, each histogram's header 8, and each of its buckets 2 + 8.
+# The number of histograms takes 4 bytes, and each header 8. Each bucket takes 2 for its index and 8 for its count.
 _MAX_UNPACKED_BYTES: Final = 4 + _MAX_HISTOGRAMS * (8 + BUCKET_COUNT * 10)
 
 
@@ -35,7 +35,10 @@ def bucket_indices(values: Floats) -> Ints:
 
 
 def quantile(counts: Ints, q: float) -> float:
-    """Return the q-quantile of a histogram of shape (BUCKET_COUNT,) within 1%, or NaN if it is empty."""
+    """Return the q-quantile of a histogram with a relative error of at most 1%, or NaN if the histogram is empty.
+
+    `counts` has the shape (BUCKET_COUNT,).
+    """
     cumulative = np.cumsum(counts)
     total = int(cumulative[-1])
     return float(BUCKET_VALUES[np.searchsorted(cumulative, quantile_rank(q, total))]) if total else float("nan")
@@ -44,7 +47,8 @@ def quantile(counts: Ints, q: float) -> float:
 class SparseHistogram(NamedTuple):
     """A histogram that stores only the ascending indices of its nonempty buckets, and their counts.
 
-    `owner` says whose latencies these are: the serial number of an endpoint, or 0 for all events.
+    `owner` identifies the endpoint whose latencies the histogram holds, by the endpoint's serial number. It is 0 for
+    the histogram of all events.
     """
 
     owner: int

@@ -20,11 +20,14 @@ class HostSampler:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._process = psutil.Process()
-        # The first call returns nothing useful; it only starts the measurement.
+        # psutil measures CPU usage between two calls. This first call only starts the measurement.
         psutil.cpu_percent(interval=None)
 
     def read(self) -> dict[str, float]:
-        """Return the gauges for `ChaosAnalytics.record_reading`. CPU usage is averaged since the previous call."""
+        """Return the current measurements by name, as `ChaosAnalytics.record_reading` expects them.
+
+        CPU usage is averaged over the time since the previous call.
+        """
         return {
             "cpu_percent": psutil.cpu_percent(interval=None),
             "memory_percent": psutil.virtual_memory().percent,

@@ -1,11 +1,18 @@
-"""Converts batches of events and traffic buckets into increments of a ring's columns and histograms.
+"""Converts incoming events into increments of the stored counters and latency histograms.
 
-A *ring* is a circular buffer of *time buckets* at one resolution, and a *column* is one of a time bucket's counters. A
-*traffic bucket* holds counts that the proxy process has already aggregated. An *increment* is what a batch or a traffic
-bucket adds to one time bucket. It is computed once, and then applied to the ring of every resolution.
+Metrics are stored in *time buckets*, each of which covers one interval of time. A *ring* is a circular buffer of time
+buckets at one resolution. A *column* is one of a time bucket's counters.
+
+Events arrive either in a *batch* of individual events, or in a *traffic bucket*, which holds counts that the proxy
+process has already aggregated. An *increment* is what such input adds to one time bucket. It is computed once, and then
+applied to the ring of every resolution.
 
 A time bucket's latency histograms are the *rows* of a table. Row 0 covers all events, and each of the busiest endpoints
-has a row of its own. A *dimension* is an attribute by which events are counted, such as endpoint or status.
+has a row of its own. A *histogram bucket* is a range of latencies within a row.
+
+A *dimension* is an attribute by which events are counted, such as endpoint or status. A *name* is one of its values,
+and has an integer ID. The ID `NO_NAME` (-1) means that an event has no value in the dimension. The ID 0 is shared by
+all names that exceed the dimension's capacity.
 """
 
 from __future__ import annotations
@@ -24,11 +31,12 @@ from raftchaos.core.stats.histogram import BUCKET_COUNT
 from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, TrafficBucket
 
 _EMPTY_ARRAY: Ints = np.zeros(0, dtype=np.int64)
-_MAX_SPARSE_VALUES = 2_000  # For fewer values, sorting them is faster than counting into an array of all buckets.
+# Below this many values, sorting them is faster than counting them with `np.bincount`.
+_MAX_SPARSE_VALUES = 2_000
 
 
 class Increment(NamedTuple):
-    """The amounts that the events of `step` seconds, starting at `at`, add to a time bucket."""
+    """The amounts to add to a time bucket for the events in the `step` seconds that start at `at`."""
 
     at: int
     step: int
@@ -44,15 +52,17 @@ class Increment(NamedTuple):
 
 def bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: BusiestEndpoints) -> Increment:
     """Return the increment for a traffic bucket, and update the busiest endpoints with it."""
-    names = columns.dimensions["endpoint"].names
+    endpoint_names = columns.dimensions["endpoint"].names
     column_indices, counts = columns.increments_for(traffic)
     endpoint_events = np.zeros(len(busiest.weights), dtype=np.int64)
     for name, (events, _) in traffic.counts.get("endpoint", {}).items():
-        endpoint_events[max(names.id_for(name), 0)] += events
+        # `max` maps NO_NAME to ID 0, which never has a histogram row of its own.
+        endpoint_events[max(endpoint_names.id_for(name), 0)] += events
     busiest.add(endpoint_events, traffic.at)
     counts_by_index: dict[int, int] = {}
     for name, histogram in traffic.latencies.items():
-        row = 0 if name == ALL_ENDPOINTS else int(busiest.rows[max(names.id_for(name), 0)])
+        row = 0 if name == ALL_ENDPOINTS else int(busiest.rows[max(endpoint_names.id_for(name), 0)])
+        # Skip endpoints without a row of their own. The ALL_ENDPOINTS histogram includes their latencies.
         if row or name == ALL_ENDPOINTS:
             for bucket, count in histogram.counts.items():
                 index = row * BUCKET_COUNT + bucket
@@ -65,12 +75,13 @@ def bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: BusiestE
 
 
 def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) -> Iterator[Increment]:
-    """Yield the increment for each second of a batch, and update the busiest endpoints with it.
+    """Yield the increment for each second of a batch, and add that second's events to `busiest`.
 
-    The caller must apply each increment before it takes the next, because the histogram rows may change in between.
+    The caller must apply each increment before requesting the next one, because updating `busiest` may reassign the
+    histogram rows.
     """
     seconds = np.floor(batch.at).astype(np.int64)
-    event_columns, endpoints = _event_columns(batch, columns)
+    event_columns, endpoint_ids = _event_columns(batch, columns)
     is_error = batch.error
     latency = batch.latency_ms
     has_latency = ~np.isnan(latency)
@@ -80,27 +91,28 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
         order = np.argsort(seconds, kind="stable")
         seconds = seconds[order]
         event_columns = event_columns[:, order]
-        endpoints = endpoints[order]
+        endpoint_ids = endpoint_ids[order]
         is_error = is_error[order]
         has_latency = has_latency[order]
         latency_buckets = latency_buckets[order]
-    second_boundaries = np.flatnonzero(np.diff(seconds)) + 1
-    for begin, end in zip([0, *second_boundaries.tolist()], [*second_boundaries.tolist(), len(seconds)], strict=True):
+    # Split the sorted events into one slice per second.
+    slice_boundaries = np.flatnonzero(np.diff(seconds)) + 1
+    for begin, end in zip([0, *slice_boundaries.tolist()], [*slice_boundaries.tolist(), len(seconds)], strict=True):
         if begin == end:
             return
-        second_columns = event_columns[:, begin:end]
-        second_is_error = is_error[begin:end]
-        second_has_latency = has_latency[begin:end]
-        # The two extra columns absorb the events and errors that have no name in a dimension.
-        column_counts = np.bincount(second_columns.ravel(), minlength=columns.count + 2)
-        column_counts += np.bincount(second_columns[:, second_is_error].ravel() + ERRORS, minlength=columns.count + 2)
+        slice_columns = event_columns[:, begin:end]
+        slice_is_error = is_error[begin:end]
+        slice_has_latency = has_latency[begin:end]
+        # Events and errors without a name in a dimension are counted in two extra columns, which are then discarded.
+        column_counts = np.bincount(slice_columns.ravel(), minlength=columns.count + 2)
+        column_counts += np.bincount(slice_columns[:, slice_is_error].ravel() + ERRORS, minlength=columns.count + 2)
         column_counts = column_counts[: columns.count]
         nonzero_columns = np.flatnonzero(column_counts)
         # Shift the IDs by 1 so that NO_NAME (-1) can be counted, and then drop its count.
-        endpoint_events = np.bincount(endpoints[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:]
+        endpoint_events = np.bincount(endpoint_ids[begin:end] + 1, minlength=len(busiest.weights) + 1)[1:]
         busiest.add(endpoint_events, int(seconds[begin]))
         histogram_indices, histogram_counts = _histogram_increments(
-            endpoints[begin:end][second_has_latency], latency_buckets[begin:end][second_has_latency], busiest
+            endpoint_ids[begin:end][slice_has_latency], latency_buckets[begin:end][slice_has_latency], busiest
         )
         yield Increment(
             int(seconds[begin]),
@@ -114,30 +126,34 @@ def batch_increments(batch: Batch, columns: Columns, busiest: BusiestEndpoints) 
 
 
 def _event_columns(batch: Batch, columns: Columns) -> tuple[Ints, Ints]:
-    """Return the columns that each event counts in, and the endpoint ID of each event.
+    """Return the columns in which each event is counted, and the endpoint ID of each event.
 
     For n events, the shapes are (1 + dimensions in use, n) and (n,). An event without a name in a dimension gets the
     out-of-range column `columns.count`.
     """
     count = len(batch.at)
-    rows = [np.full(count, EVENTS, dtype=np.int64)]
-    endpoints = np.full(count, NO_NAME, dtype=np.int64)
-    for dimension, values in batch.names.items():
-        if values == "":
+    column_arrays = [np.full(count, EVENTS, dtype=np.int64)]
+    endpoint_ids = np.full(count, NO_NAME, dtype=np.int64)
+    for dimension_key, names in batch.names.items():
+        if names == "":
             continue
-        table = columns.dimensions[dimension]
-        if isinstance(values, str):
-            name_ids = np.full(count, table.names.id_for(values), dtype=np.int64)
+        dimension = columns.dimensions[dimension_key]
+        if isinstance(names, str):
+            name_ids = np.full(count, dimension.names.id_for(names), dtype=np.int64)
         else:
-            name_ids = table.names.ids_for(values, count)
-        rows.append(np.where(name_ids == NO_NAME, columns.count, table.first_column + 2 * name_ids))
-        if dimension == "endpoint":
-            endpoints = name_ids
-    return np.stack(rows), endpoints
+            name_ids = dimension.names.ids_for(names, count)
+        column_arrays.append(np.where(name_ids == NO_NAME, columns.count, dimension.first_column + 2 * name_ids))
+        if dimension_key == "endpoint":
+            endpoint_ids = name_ids
+    return np.stack(column_arrays), endpoint_ids
 
 
 def _histogram_increments(endpoints: Ints, buckets: Ints, busiest: BusiestEndpoints) -> tuple[Ints, Ints]:
-    """Return the flat indices and counts to add to the overall histogram and to those of the busiest endpoints."""
+    """Return the `histogram_indices` and `histogram_counts` of an `Increment`.
+
+    `endpoints` holds the endpoint ID of each event, and `buckets` the histogram bucket of its latency. Each event is
+    counted in row 0, and also in its endpoint's row if there is one.
+    """
     if not len(buckets):
         return _EMPTY_ARRAY, _EMPTY_ARRAY
     rows = busiest.rows[np.maximum(endpoints, 0)]

@@ -1,8 +1,11 @@
 """The latency histograms of one ring: dense arrays for the time buckets being written, compressed for the rest.
 
-A *ring* is a circular buffer of *time buckets*, each of which covers one step of time and is identified by a *number*.
-Time buckets are unrelated to *histogram buckets*, each of which covers a range of latencies. A histogram's *owner* is
-the serial number of the endpoint whose latencies it holds, or 0 for all events.
+A *ring* is a circular buffer of *time buckets*. Each time bucket covers one interval of time and is identified by a
+*number*. It is *open* while it is being written, and *packed* (compressed) otherwise. Time buckets are unrelated to
+*histogram buckets*, each of which covers a range of latencies.
+
+A histogram's *owner* is the serial number of the endpoint whose latencies it holds. The histogram of all events has the
+owner 0.
 """
 
 from __future__ import annotations
@@ -18,13 +21,19 @@ from raftchaos.analytics.recording.histogram import Ints, SparseHistogram, pack,
 from raftchaos.core.stats.histogram import BUCKET_COUNT
 
 HISTOGRAM_ROWS: Final = 1 + limits.MAX_LATENCY_ENDPOINTS
-"""The histograms per time bucket. Row 0 covers all events, and each other row one of the busiest endpoints."""
+"""The number of histograms per time bucket.
+
+Row 0 covers all events. Each of the other rows covers one of the busiest endpoints.
+"""
 _MAX_OPEN_BUCKETS: Final = 2
-"""The current time bucket stays writable, and so does the previous one for late events."""
+"""The current time bucket is kept open, and so is the previous one, which may still receive late events."""
 _MAX_CACHED_BUCKETS: Final = 60
-"""The size of the cache of decompressed time buckets. Anomaly detection reads the same 60 minutes for each owner."""
+"""The maximum number of time buckets in the cache of decompressed histograms.
+
+Anomaly detection reads the same 60 one-minute time buckets repeatedly, once for each owner.
+"""
 _ENTRY_OVERHEAD_BYTES: Final = 150
-"""The memory that a compressed bucket needs in addition to its blob."""
+"""The memory that a packed time bucket needs in addition to its compressed bytes."""
 
 
 class _OpenBucket:
@@ -93,7 +102,7 @@ class LatencyStore:
         return histograms
 
     def set_budget(self, budget_bytes: int) -> None:
-        """Set the memory budget, and evict the oldest time buckets that exceed it."""
+        """Set the memory budget, and evict the oldest time buckets until the rest fit into it."""
         self._budget_bytes = budget_bytes
         self._enforce_budget()
 
@@ -111,7 +120,7 @@ class LatencyStore:
             self._pack(number)
 
     def restore(self, packed: dict[int, bytes]) -> None:
-        """Restore a saved value of `packed`. Raises DataCorrupt if a blob is damaged."""
+        """Restore a saved value of the `packed` attribute. Raises DataCorrupt if any of its entries is damaged."""
         for blob in packed.values():
             unpack(blob)
         self.packed = dict(sorted(packed.items()))
@@ -127,10 +136,13 @@ class LatencyStore:
             if len(nonzero):
                 by_owner[owner] = SparseHistogram(owner, nonzero, row[nonzero])
         overall = [by_owner.pop(0)] if 0 in by_owner else []
-        endpoints = sorted(by_owner.values(), key=lambda histogram: (-int(histogram.counts.sum()), histogram.owner))
-        return overall + endpoints[: limits.MAX_LATENCY_ENDPOINTS]
+        endpoint_histograms = sorted(
+            by_owner.values(), key=lambda histogram: (-int(histogram.counts.sum()), histogram.owner)
+        )
+        return overall + endpoint_histograms[: limits.MAX_LATENCY_ENDPOINTS]
 
     def _reopen(self, number: int) -> None:
+        """Open a time bucket for writing, starting from its packed histograms if it has any."""
         while len(self._open_buckets) >= _MAX_OPEN_BUCKETS:
             self._pack(next(iter(self._open_buckets)))
         bucket = _OpenBucket()

@@ -44,9 +44,9 @@ _EVENT_METRICS: Final = (*_COUNT_METRICS, *_QUANTILE_METRICS)
 CLUSTER_EVENT_METRICS: Final = frozenset(
     f"events.{name}" for name in (*EventType, *(f"run_{status}" for status in RunStatus))
 )
-"""The metrics that count the cluster's own events, such as a task starting or a change of leader.
+"""The metrics that count the cluster's own events, such as an experiment starting or a change of leader.
 
-Every peer records all of these events.
+Every member of the cluster records all of these events.
 """
 
 
@@ -65,11 +65,14 @@ class MetricSource:
     """The stored data that a metric is computed from, and the statistic to compute."""
 
     key: str
-    """One metric name that stands for all metrics with the same data, such as `latency_p50` for every quantile."""
+    """The canonical name shared by all metrics that are computed from the same data.
+
+    For example, every latency quantile has the key `latency_p50`.
+    """
     quantile: float | None = None
     """The quantile to take from the histograms of `key`, or None if the metric is computed from counts."""
     statistic: str = "events"
-    """The statistic to take from the counts: `events`, `errors`, or the `share` of errors."""
+    """The statistic to take from the counts: `events`, `errors`, or `share`, which is errors divided by events."""
 
 
 def _parse_source(name: str) -> MetricSource | None:
@@ -91,8 +94,8 @@ def _parse_source(name: str) -> MetricSource | None:
 def locate_source(key: str, columns: Columns) -> int | None:
     """Return where the data for a `MetricSource.key` is stored, or None if the key is unknown.
 
-    For counts, the result is the event column. For latencies, it is the serial number of the endpoint, or 0 for all
-    endpoints.
+    For counts, the result is the column that counts the events. For latencies, it is the serial number of the endpoint
+    whose histograms to read, or 0 for the histograms of all events.
     """
     match = _METRIC_PATTERN.fullmatch(key)
     if match is None:
@@ -108,7 +111,10 @@ def locate_source(key: str, columns: Columns) -> int | None:
 
 
 MetricReader = Callable[[Ring, Ints], Floats]
-"""Computes n values of a metric from a ring and slots of shape (n, buckets per value). Slot -1 is an empty bucket."""
+"""A function that computes n values of a metric from a ring and an array of slots.
+
+The array has the shape (n, buckets per value). A slot of -1 stands for a bucket without data.
+"""
 
 
 def metric_reader(name: str, columns: Columns) -> MetricReader:
@@ -128,31 +134,34 @@ def metric_reader(name: str, columns: Columns) -> MetricReader:
         return _quantile_reader(location, source.quantile)
     if source.statistic == "share":
         return _ratio_reader(location)
+    # The column that counts errors is at the offset `ERRORS` from the column that counts the events.
     return _count_reader(location + (ERRORS if source.statistic == "errors" else 0))
 
 
 def metric_names(columns: Columns) -> list[str]:
     """Return the names of all available metrics: first those without a label, then those for each label value."""
-    labels = [(dimension, name) for dimension, name, _ in columns.named_columns() if dimension != "type"]
-    types = [f"events.{name}" for name in columns.dimensions["type"].names.names]
-    unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *GAUGES, *types]
-    return unlabeled + [f'{metric}{{{dimension}="{name}"}}' for dimension, name in labels for metric in _COUNT_METRICS]
+    labels = [(dimension, label_value) for dimension, label_value, _ in columns.named_columns() if dimension != "type"]
+    event_type_metrics = [f"events.{event_type}" for event_type in columns.dimensions["type"].names.names]
+    unlabeled = [*_COUNT_METRICS, *_QUANTILE_METRICS, *GAUGES, *event_type_metrics]
+    return unlabeled + [
+        f'{metric}{{{dimension}="{label_value}"}}' for dimension, label_value in labels for metric in _COUNT_METRICS
+    ]
 
 
 def _event_column(dimension: str, value: str, columns: Columns) -> int | None:
-    """Return the column that counts the events of a name, or None if the name is unknown."""
-    table = columns.dimensions.get(dimension)
-    if table is None:
+    """Return the column that counts the events with this value of a dimension, or None if either is unknown."""
+    dimension_layout = columns.dimensions.get(dimension)
+    if dimension_layout is None:
         return None
-    name_id = table.names.find(value)
-    return None if name_id is None or name_id < 0 else table.column(name_id)
+    value_id = dimension_layout.names.find(value)
+    return None if value_id is None or value_id < 0 else dimension_layout.column(value_id)
 
 
 def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None:
     """Return the serial number that identifies an endpoint's histograms, or None for an unknown endpoint."""
-    names = columns.dimensions["endpoint"].names
-    name_id = names.find(value) if dimension == "endpoint" and value != ALL_ENDPOINTS else None
-    return None if not name_id else names.serials[name_id]
+    endpoint_names = columns.dimensions["endpoint"].names
+    endpoint_id = endpoint_names.find(value) if dimension == "endpoint" and value != ALL_ENDPOINTS else None
+    return None if not endpoint_id else endpoint_names.serials[endpoint_id]
 
 
 def _column_sums(ring: Ring, column: int, slots: Ints) -> Floats:

@@ -18,7 +18,7 @@ def decompress_into(array: npt.NDArray[Any], data: Any) -> None:
     """Fill `array` from the compressed bytes of an array with the same shape and dtype.
 
     Raises:
-        ValueError: The data is damaged or has another size.
+        ValueError: The data is damaged, or its decompressed size differs from the size of `array`.
     """
     if not isinstance(data, bytes):
         raise ValueError(f"found {type(data).__name__}, expected bytes")

@@ -1,6 +1,6 @@
-"""Saves and loads the *recording*, the history of a peer's metrics.
+"""Saves and loads the *recording*: the history of metrics that a peer (a running `raftchaos peer`) keeps.
 
-Saving is atomic. Loading verifies the file, and moves it aside if it is damaged.
+Saving is atomic. Loading verifies the file, and renames it if it is damaged.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # About ten times the usual size of a
 log = logging.getLogger("raftchaos.analytics")
 
 FILE_NAME: Final = "recording"
-"""The name of the recording in the data directory."""
+"""The name of the recording's file in the data directory."""
 
 
 def save(analytics: ChaosAnalytics, folder: Path) -> None:
@@ -31,12 +31,12 @@ def save(analytics: ChaosAnalytics, folder: Path) -> None:
 def load(folder: Path, clock: Clock | None = None) -> ChaosAnalytics:
     """Load the recording in `folder`, or return an empty one if there is none.
 
-    A damaged file is logged and renamed to `recording.damaged`, replacing an earlier one. A peer without its history is
-    better than a peer that does not start.
+    If the file is damaged, the error is logged and an empty recording is returned, so that the peer can still start.
+    The file is renamed to `recording.damaged`, replacing any earlier file of that name.
 
     Raises:
         HostEnvironmentError: The folder cannot be read or written.
-        UnsupportedFormat: The recording has another format version. The file is left in place.
+        UnsupportedFormat: The recording has an unsupported format version. The file is left in place.
     """
     path = folder / FILE_NAME
     try:

@@ -1,9 +1,11 @@
 """`ChaosAnalytics`, the in-memory time series store for events and gauges.
 
-A *gauge* is a sampled measurement such as CPU usage. The store keeps one *ring*, a circular buffer of time buckets, for
-each resolution, and adds every event to all rings. A *slot* is a position in a ring, and a *column* is one of a
-bucket's counters. Events are counted by *dimension*, such as endpoint or status. A *traffic bucket* holds counts that
-another process has already aggregated.
+A *gauge* is a sampled measurement such as CPU usage. For each resolution, the store keeps one *ring*, a circular buffer
+of time buckets. Every event is added to all rings. A *slot* is a position in a ring, and a *column* is one of a time
+bucket's counters.
+
+Events are counted by *dimension*, such as endpoint or status, and a *name* is one value of a dimension. A *traffic
+bucket* holds counts that another process has already aggregated, and a few individual events as *samples*.
 """
 
 from __future__ import annotations
@@ -40,7 +42,10 @@ _MAX_RECENT_EVENTS: Final = 1_000
 """The number of individual events that are kept for users to inspect."""
 _MAX_SERIES_LENGTH: Final = 1_000_000
 _MEMORY_BUDGET_BYTES: Final = 50 * 1024 * 1024
-"""The budget for counts and compressed histograms. The uncompressed histograms bring the total to 64 MiB."""
+"""The memory budget for counts and compressed histograms.
+
+The uncompressed histograms are outside this budget. With them, the store uses up to 64 MiB.
+"""
 
 _VERSION: Final = formats.RECORDING.version
 
@@ -50,14 +55,14 @@ class ChaosAnalytics:
 
     There are five resolutions: a second (kept for an hour), a minute (two days), five minutes (seven days), an hour
     (thirty days) and a day (a year). Events may arrive late and in any order. An event is added to every resolution
-    that still retains its time.
+    whose retention period still includes the event's timestamp.
 
-    The *present* is the time that counts as now:
+    The *present* is the time that the store treats as now. With a `clock`, the present is the clock's time. Events more
+    than five minutes ahead of the clock are dropped, so temporarily wrong timestamps do no lasting damage.
 
-    - With a `clock`, as in a running peer, the clock gives the present. Events more than five minutes ahead of it are
-      dropped, so timestamps that were wrong for a while do no lasting damage.
-    - Without a `clock`, the newest event gives the present, so data from any time can be analyzed. An event more than
-      five minutes ahead of the system clock is still dropped if the events recorded so far were not that far ahead.
+    Without a `clock`, the present is the timestamp of the newest event, so data from any period can be analyzed. Events
+    more than five minutes ahead of the system clock are dropped in this mode too, unless the recording is empty or
+    already contains such events.
     """
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -77,8 +82,8 @@ class ChaosAnalytics:
         self.dropped = {"late": 0, "ahead": 0, "unsampled": 0}
         """The number of dropped events, by reason.
 
-        `late` events were older than every retained bucket, and `ahead` events came from a wrong clock. `unsampled`
-        events of traffic buckets were counted, but not kept individually.
+        `late` events were older than every retained bucket. `ahead` events had a timestamp too far in the future.
+        `unsampled` events are included in the counts of a traffic bucket, but were not kept individually as samples.
         """
 
     # ---- Recording
@@ -134,7 +139,7 @@ class ChaosAnalytics:
         self.recent.extend(samples)
 
     def record_reading(self, at: float, **values: float) -> None:
-        """Record samples of gauges at time `at`.
+        """Record the values of gauges at time `at`.
 
         The host's gauges are `cpu_percent`, `memory_percent`, `disk_percent` and `open_files`. `oldest_request_seconds`
         is the age of the oldest unanswered request.
@@ -148,13 +153,13 @@ class ChaosAnalytics:
                 f"invalid reading {values} at {at}: all numbers must be finite, "
                 f"and the valid gauges are {', '.join(GAUGES)}"
             )
-        row = np.array([values.get(name, math.nan) for name in GAUGES])
+        gauge_values = np.array([values.get(name, math.nan) for name in GAUGES])
         if not self._is_in_future(at):
             present = self._note_arrival(at)
             for ring in self._rings:
                 slot = ring.claim_slot(at, present)
                 if slot is not None:
-                    ring.add_gauges(slot, row)
+                    ring.add_gauges(slot, gauge_values)
 
     # ---- Queries
 
@@ -180,9 +185,9 @@ class ChaosAnalytics:
         The series runs from the step that contains `start` to the last step that begins before `end`. It is read from
         the coarsest ring whose step divides `step`.
 
-        A count is 0 where nothing happened, and NaN where the recorder was not running or the bucket has expired.
-        Ratios, quantiles and gauges are NaN where there was nothing to measure. With `whole`, steps that were only
-        partly recorded are NaN too, since their counts would be too low.
+        A count is 0 where nothing happened, and NaN where nothing was being recorded or the bucket has expired. Ratios,
+        quantiles and gauges are NaN where there was nothing to measure. If `whole` is true, steps that were only partly
+        recorded are NaN too, since their counts would be too low.
 
         Raises:
             NotFound: The metric is unknown. The error lists the known metrics.
@@ -213,10 +218,10 @@ class ChaosAnalytics:
         ring, bucket_numbers, present = self._resolve_query(start, end, step)
         if ring.step != step:
             raise UsageError(f"found a step of {step} s, expected one of {', '.join(str(r.step) for r in self._rings)}")
-        names = list(self._columns.named_columns())
-        owners = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
+        named_columns = list(self._columns.named_columns())
+        endpoints_by_serial = dict(zip(self._endpoints.serials, self._endpoints.names, strict=True)) | {0: ""}
         slots = ring.find_slots(bucket_numbers, present)
-        return [ring.to_traffic_bucket(int(slot), names, owners) for slot in slots[slots >= 0]]
+        return [ring.to_traffic_bucket(int(slot), named_columns, endpoints_by_serial) for slot in slots[slots >= 0]]
 
     def mark_gap(self) -> None:
         """Mark the time since the last event as unrecorded, so that its buckets count as unknown instead of empty."""
@@ -226,11 +231,14 @@ class ChaosAnalytics:
     # ---- Snapshots and state
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the whole recording as plain data, for `storage` or another process."""
+        """Return the whole recording as plain data, which can be saved to disk or sent to another process."""
         self._count_pending()
         return {
             "version": _VERSION,
-            "names": {name: table.names.snapshot() for name, table in self._columns.dimensions.items()},
+            "names": {
+                dimension_key: dimension.names.snapshot()
+                for dimension_key, dimension in self._columns.dimensions.items()
+            },
             "weights": self._busiest.weights.tolist(),
             "rings": [ring.snapshot() for ring in self._rings],
             "spans": self._uptime.snapshot(self._present()),
@@ -240,32 +248,39 @@ class ChaosAnalytics:
 
     @classmethod
     def from_snapshot(cls, data: Mapping[str, Any], clock: Clock | None = None) -> ChaosAnalytics:
-        """Restore a recording. The time since the snapshot becomes a gap. Raises DataCorrupt if it is invalid."""
+        """Restore a recording from a snapshot. The time since the snapshot is treated as unrecorded.
+
+        Raises:
+            DataCorrupt: The snapshot is invalid.
+        """
         self = cls(clock)
         try:
             if data["version"] != _VERSION:
                 raise ValueError(f"unsupported version {data['version']!r}")
-            for name, table in self._columns.dimensions.items():
-                table.names.restore(data["names"][name])
+            for dimension_key, dimension in self._columns.dimensions.items():
+                dimension.names.restore(data["names"][dimension_key])
             self._rebalance_memory()
             for ring, ring_data in zip(self._rings, data["rings"], strict=True):
                 ring.restore(ring_data)
             self._uptime.restore(data["spans"])
             self._busiest.restore(data["weights"], self._uptime.newest)
             self.faults.update(from_plain(data["faults"], list[KnownFault]))
-            self.dropped.update({name: int(data["dropped"][name]) for name in self.dropped})
+            self.dropped.update({reason: int(data["dropped"][reason]) for reason in self.dropped})
         except (ValueError, KeyError, TypeError, AttributeError, IndexError, OverflowError) as error:
             raise DataCorrupt(f"the recording is damaged: its snapshot is invalid ({error!r})") from None
         return self
 
     @property
     def present(self) -> float:
-        """The time that counts as now, in seconds since the epoch. See the class's docstring."""
+        """The time that the store treats as now, in seconds since the epoch. See the class's docstring."""
         self._count_pending()
         return self._present()
 
     def complete_until(self, step: int) -> int:
-        """Return the end of the newest step whose data has all arrived, in seconds since the epoch."""
+        """Return the end of the newest interval of `step` seconds for which all data has arrived.
+
+        The result is in seconds since the epoch.
+        """
         return math.floor((self.present - MAX_DELAY_SECONDS) / step) * step
 
     @property
@@ -289,7 +304,7 @@ class ChaosAnalytics:
     def _is_in_future(self, at: float) -> bool:
         latest_plausible = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
         if at > latest_plausible:
-            # Without a clock, a recording may consist entirely of future events. It is then accepted as it is.
+            # Without a clock, accept a future event if the recording is empty or already extends into the future.
             return not self._uses_event_time or 0 < self._uptime.newest <= latest_plausible
         return False
 
@@ -340,16 +355,18 @@ class ChaosAnalytics:
                 ring.latencies.set_budget(int(histogram_bytes * ring.memory_share))
 
     def _update_histogram_owners(self) -> None:
+        """Tell every ring which endpoints have their own latency histograms. Endpoints are given by serial number."""
         owners = [self._endpoints.serials[endpoint_id] for endpoint_id in self._busiest.selected]
         for ring in self._rings:
             ring.latencies.set_owners(owners)
 
     def _move_column(self, column: int, into: int) -> None:
+        """Move the counts of `column` to the column `into`, because `column` is about to be reused for another name."""
         for ring in self._rings:
             ring.move_column(column, into)
-        table = self._columns.dimensions["endpoint"]
-        endpoint_id, is_error_column = divmod(column - table.first_column, 2)
-        if 0 < endpoint_id < len(table.names) and not is_error_column:
+        endpoint_dimension = self._columns.dimensions["endpoint"]
+        endpoint_id, is_error_column = divmod(column - endpoint_dimension.first_column, 2)
+        if 0 < endpoint_id < len(endpoint_dimension.names) and not is_error_column:
             self._busiest.forget(endpoint_id)
 
     def _resolve_query(self, start: float, end: float, step: int) -> tuple[Ring, npt.NDArray[np.int64], float]:
@@ -368,7 +385,11 @@ class ChaosAnalytics:
             steps = (end - start) / step
             raise UsageError(f"found a range of {steps:.0f} steps, expected at most {_MAX_SERIES_LENGTH}")
         ring = [ring for ring in self._rings if step % ring.step == 0][-1]
-        first = int(start // step)
-        last = math.ceil(end / step)
+        first_step = int(start // step)
+        end_step = math.ceil(end / step)
         buckets_per_step = step // ring.step
-        return ring, np.arange(first * buckets_per_step, last * buckets_per_step, dtype=np.int64), self._present()
+        return (
+            ring,
+            np.arange(first_step * buckets_per_step, end_step * buckets_per_step, dtype=np.int64),
+            self._present(),
+        )

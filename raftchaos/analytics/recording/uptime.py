@@ -13,7 +13,11 @@ from raftchaos.analytics.recording.histogram import Ints
 _MAX_SPANS: Final = 1_000  # Beyond this limit, the two oldest spans are merged.
 
 MAX_DELAY_SECONDS: Final = 10.0
-"""The longest time until traffic counts are recorded: two seconds in transit, more while a model is being fitted."""
+"""The longest delay between a request and the recording of its counts.
+
+The counts normally take two seconds to arrive. They take longer while the recording process is busy fitting a
+statistical model.
+"""
 
 
 @dataclass(slots=True)
@@ -23,7 +27,11 @@ class _Span:
 
 
 class Uptime:
-    """The spans of time in which metrics were recorded, each from its first to its last event, in recording order."""
+    """The spans of time during which metrics were recorded, in the order of recording.
+
+    Each span runs from its first event to its last. The latest span is *open*, and grows with new events, until `end`
+    closes it. The parameter `present` of the methods is the current time.
+    """
 
     def __init__(self) -> None:
         self._spans: list[_Span] = []
@@ -57,7 +65,7 @@ class Uptime:
             span.begin = min(span.begin, at)
 
     def end(self, present: float) -> None:
-        """Close the current span, and discard times after `present`, which came from a wrong clock."""
+        """Close the open span, and clip all spans to `present`. Later timestamps can only come from a wrong clock."""
         self._spans = [_Span(begin, end) for begin, end in self.snapshot(present)]
         self._is_open = False
 

@@ -1,8 +1,10 @@
-"""Finds the time without other faults, which serves as the baseline for a task's impact.
+"""Finds the baseline against which a task's impact is measured: earlier time that no other fault affected.
 
 A *task* is one execution of a chaos experiment. Its *impact* is the change in a metric that its faults caused. A
-*disturbance* is an interval that the faults of other tasks may have affected, and is therefore left out of the
-comparison.
+*disturbance* is an interval that the faults of other tasks may have affected. Disturbances are left out when the impact
+is estimated.
+
+In all functions, `start` and `end` are the start and end of the task's own faults, in seconds since the epoch.
 """
 
 from __future__ import annotations
@@ -17,7 +19,7 @@ from raftchaos.analytics.series import Series
 TimeRange = tuple[float, float]
 """A start and an end, in seconds since the epoch."""
 _CLOCK_SKEW_SECONDS: float = 5.0
-"""The clocks of peers differ, so a task's own faults may appear to extend this far beyond the task."""
+"""The margin by which a task's own faults may appear to extend beyond the task, because the nodes' clocks differ."""
 
 
 def find_disturbances(faults: Iterable[TimeRange], start: float, end: float) -> list[TimeRange]:
@@ -60,18 +62,19 @@ def baseline_start(
 
 
 def mask_disturbances(series: Series, disturbances: Iterable[TimeRange], start: float, end: float) -> Series:
-    """Return a copy of the series with gaps where there were disturbances before `start` or after `end`.
+    """Return a copy of the series with gaps (NaN) where there were disturbances before `start` or after `end`.
 
-    A step that straddles `start` or `end` also becomes a gap, because it mixes time with and without the task's faults.
-    The step that straddles `end` is kept if there is no complete reading between `start` and `end`.
+    Each value of the series covers one *step* of time. A step that straddles `start` or `end` also becomes a gap,
+    because it mixes time with and without the task's faults. As an exception, the step that straddles `end` is kept if
+    no step with a value lies entirely between `start` and `end`.
     """
     values = series.values.copy()
-    ends = series.times + series.step
-    values[(series.times < start) & (ends > start)] = np.nan
-    has_complete_reading = ((series.times >= start) & (ends <= end) & np.isfinite(values)).any()
-    if has_complete_reading:
-        values[(series.times < end) & (ends > end)] = np.nan
+    step_ends = series.times + series.step
+    values[(series.times < start) & (step_ends > start)] = np.nan
+    has_full_step_in_task = ((series.times >= start) & (step_ends <= end) & np.isfinite(values)).any()
+    if has_full_step_in_task:
+        values[(series.times < end) & (step_ends > end)] = np.nan
     outside_task = (series.times < start) | (series.times >= end)
     for disturbance_start, disturbance_end in disturbances:
-        values[outside_task & (ends > disturbance_start) & (series.times < disturbance_end)] = np.nan
+        values[outside_task & (step_ends > disturbance_start) & (series.times < disturbance_end)] = np.nan
     return Series(series.times, values, series.step)

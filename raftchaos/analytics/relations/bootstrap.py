@@ -1,9 +1,9 @@
 """Bootstrap confidence intervals for data in which adjacent seconds are correlated.
 
-Requests in the same second are not independent, so the data is resampled in *blocks* of time. Sequences of adjacent
-blocks are drawn with replacement (the circular block bootstrap: Politis & Romano 1992). With n blocks, each sequence is
-n^(1/3) blocks long (Hall, Horowitz & Jing 1995). The interval is the central 95% of the resampled statistics (the
-percentile method: Efron 1979).
+Requests that are close in time are not independent. The data is therefore grouped into *blocks* of time, such as
+seconds, and resampled in *sequences* of adjacent blocks. The sequences are drawn with replacement (the circular block
+bootstrap: Politis & Romano 1992). With n blocks, each sequence is n^(1/3) blocks long (Hall, Horowitz & Jing 1995). The
+confidence interval is the central 95% of the resampled statistics (the percentile method: Efron 1979).
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from raftchaos.analytics.series import Floats
 CountMatrix = npt.NDArray[np.float64]
 RESAMPLES: Final = 1000
 MIN_BLOCKS: Final = 10
-"""With fewer blocks of time, no interval is computed."""
+"""The minimum number of time blocks for which a confidence interval is computed."""
 _MIN_DEFINED_FRACTION: Final = 0.9
+"""The minimum fraction of resamples whose statistic must be a number rather than NaN."""
 
 
 def resampled_sums(blocks: CountMatrix, generator: np.random.Generator) -> CountMatrix:

@@ -26,16 +26,17 @@ class _Second(NamedTuple):
 
 
 class ControlGroups:
-    """The request outcomes of the most recent seconds in which a fault applied to a sample. Kept in memory only.
+    """The request outcomes of both groups, for the most recent seconds in which a fault was sampling requests.
 
-    If several such faults are active, a request is in the sampled group if any of the faults selected it.
+    The data is kept in memory only. If several such faults are active, a request is in the sampled group if any of the
+    faults selected it.
     """
 
     def __init__(self) -> None:
         self._seconds: deque[_Second] = deque(maxlen=_MAX_SECONDS)
 
     def add(self, traffic: TrafficBucket) -> None:
-        """Store the groups of a one-second traffic bucket, if it has any."""
+        """Store the groups in `traffic`, if it has any. `traffic` holds the aggregated requests of one second."""
         if traffic.groups:
             packed = {
                 name: (requests, errors, msgpack.packb(latencies.pack()))
@@ -44,7 +45,7 @@ class ControlGroups:
             self._seconds.append(_Second(traffic.at, packed))
 
     def between(self, start: float, end: float) -> tuple[RequestSample, RequestSample] | None:
-        """Return the sampled group and the control group from `start` to `end`, in blocks of one second.
+        """Return the sampled group and the control group from `start` to `end`, each with one row of counts per second.
 
         Times are in seconds since the epoch. Return None if either group has no requests.
         """
@@ -52,10 +53,10 @@ class ControlGroups:
         rows = {name: [_unpack_group(second, name) for second in seconds] for name in (SAMPLED, CONTROL)}
         if not all(any(requests for requests, _, _ in group_rows) for group_rows in rows.values()):
             return None
-        buckets = sorted(
+        latency_buckets = sorted(
             {bucket for group_rows in rows.values() for _, _, latencies in group_rows for bucket in latencies.counts}
         )
-        return _to_sample(rows[SAMPLED], buckets), _to_sample(rows[CONTROL], buckets)
+        return _to_sample(rows[SAMPLED], latency_buckets), _to_sample(rows[CONTROL], latency_buckets)
 
 
 def _unpack_group(second: _Second, name: str) -> tuple[int, int, LogHistogram]:
@@ -66,6 +67,7 @@ def _unpack_group(second: _Second, name: str) -> tuple[int, int, LogHistogram]:
 
 
 def _to_sample(rows: Sequence[tuple[int, int, LogHistogram]], buckets: Sequence[int]) -> RequestSample:
+    """Convert one group's per-second rows to a `RequestSample`. `buckets` lists the histogram buckets to include."""
     counts = [[latencies.counts.get(bucket, 0) for bucket in buckets] for _, _, latencies in rows]
     return RequestSample(
         values=np.array([bucket_value(bucket) for bucket in buckets]),

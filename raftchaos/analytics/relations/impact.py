@@ -1,11 +1,12 @@
-"""Estimates the impact of an experiment from its control group, or else from the time before and after it.
+"""Estimates the impact of an experiment from its control group, or else from the time before and after the fault.
 
-A fault can apply to a random sample of the requests. The other requests form the *control group*. Both groups ran at
+A fault can apply to a random sample of the requests. The other requests form the *control group*. Both groups run at
 the same time, so any other influence affects both, and the difference between them is the fault's effect.
 
 Without a control group, the metric is regressed on a constant, a linear trend, and indicators for "during" and "after"
 the fault. This is an interrupted time series analysis (Bernal, Cummins & Gasparrini 2017, *Int. J. Epidemiology* 46).
-The regression is fitted by generalized least squares with first-order autoregressive, or AR(1), errors.
+The regression is fitted by generalized least squares with first-order autoregressive, or AR(1), errors. Their lag-1
+autocorrelation is called ρ (rho).
 """
 
 from __future__ import annotations
@@ -27,8 +28,12 @@ _METRIC_LABELS: Final = {
     "error_ratio": "share of errors",
 }
 MIN_READINGS_BEFORE: Final = 12
+"""The minimum number of readings before the fault that the regression needs."""
 MIN_READINGS_DURING: Final = 3
-"""With fewer readings before or during the fault, the effect is a difference of means without an interval."""
+"""The minimum number of readings during the fault that the regression needs.
+
+If either minimum is not met, the effect is a plain difference of means, without a confidence interval.
+"""
 _RHO_ITERATIONS: Final = 4
 _MAX_RHO: Final = 0.98
 
@@ -134,12 +139,12 @@ def _fit_interrupted_series(
         sum_of_squares = float(residuals @ residuals)
         rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
         rho = min(_MAX_RHO, max(0.0, rho + (1 + 4 * rho) / len(values)))
-    whitened = _prais_winsten(design, rho)
-    target = _prais_winsten(values[:, None], rho)[:, 0]
-    coefficients = np.linalg.lstsq(whitened, target, rcond=None)[0]
-    residuals = target - whitened @ coefficients
+    whitened_design = _prais_winsten(design, rho)
+    whitened_values = _prais_winsten(values[:, None], rho)[:, 0]
+    coefficients = np.linalg.lstsq(whitened_design, whitened_values, rcond=None)[0]
+    residuals = whitened_values - whitened_design @ coefficients
     degrees_of_freedom = len(values) - design.shape[1]
-    covariance = float(residuals @ residuals) / degrees_of_freedom * np.linalg.pinv(whitened.T @ whitened)
+    covariance = float(residuals @ residuals) / degrees_of_freedom * np.linalg.pinv(whitened_design.T @ whitened_design)
     effective_degrees = max(2.0, degrees_of_freedom * (1 - rho) / (1 + rho))
     margins = float(student.ppf(0.975, effective_degrees)) * np.sqrt(np.diag(covariance))
     _intercept, _trend, during_effect, *after_effect = (

@@ -1,8 +1,8 @@
 """Estimates lag-1 autocorrelation, and from it the amount of independent information in a series.
 
 All trend tests assume first-order autoregressive, or AR(1), errors with the lag-1 autocorrelation ρ. Two alternatives
-were measured: Hamed-Rao corrections and autocorrelation-consistent (HAC) variances. Both gave wrong results several
-times as often on autocorrelated series.
+to this model were evaluated: Hamed-Rao corrections, and heteroskedasticity- and autocorrelation-consistent (HAC)
+variances. On autocorrelated series, both gave wrong results several times as often as the AR(1) model.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ import numpy as np
 from raftchaos.analytics.series import Floats
 
 MAX_RHO = 0.99
-"""The cap on ρ. Above it, even the longest series analyzed here has too little information for a conclusion."""
+"""The upper limit for estimates of ρ.
+
+With a higher ρ, even the longest series that raftchaos analyzes has too little independent information for a test.
+"""
 MIN_RHO = -0.9
 
 
@@ -42,11 +45,11 @@ class Autocorrelation:
 
 
 def estimate_autocorrelation(residuals: Floats) -> Autocorrelation:
-    """Estimate ρ from the residuals of a fitted line, which have the shape (n,) and NaN for gaps.
+    """Estimate ρ from the residuals of a fitted line. `residuals` has the shape (n,), with NaN for gaps.
 
     The sample autocorrelation r₁ of such residuals is too small by about (2 + 4ρ)/n, so the estimate is
-    (n r₁ + 2)/(n − 4). Marriott & Pope (1954) derive this bias for a fitted mean; the same expansion is used here with
-    a slope.
+    (n r₁ + 2)/(n − 4). Marriott & Pope (1954) derive the bias for the residuals of a fitted mean. The formula here
+    extends their derivation to a fitted line.
     """
     has_reading = np.isfinite(residuals)
     count = int(has_reading.sum())

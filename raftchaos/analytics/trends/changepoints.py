@@ -17,9 +17,10 @@ from raftchaos.analytics.trends.autocorrelation import MAX_RHO
 
 MIN_SEGMENT_LENGTH = 8
 _SEGMENT_PENALTY = 4.0
-"""The penalty per segment, in units of log n.
+"""The penalty per segment, in units of log n, where n is the number of readings.
 
-It adds 2 for the line's parameters, 1 for the segment's position, and 1 because ρ and σ are only estimates.
+The value is the sum of 2 for the line's two parameters, 1 for the segment's position, and 1 as a margin because ρ and σ
+are only estimates.
 """
 _MEDIAN_WINDOW = 9
 _CLIP_DEVIATIONS = 3.0
@@ -31,11 +32,12 @@ _ROUNDING_TOLERANCE = 1e-9
 def change_points(values: Floats) -> list[int]:
     """Return the index at which each segment after the first begins, found by optimal partitioning.
 
-    The readings are whitened as yₜ − ρ yₜ₋₁, with an estimate of ρ that is robust to changes. Each segment is a
-    straight line, so a linear trend has no change point. The partition minimizes the sum of squared residuals over σ²,
-    plus 4 log n per segment (Jackson et al. 2005, with the penalized cost of Killick et al. 2012).
+    The readings are whitened as yₜ − ρ yₜ₋₁, with an estimate of ρ that is robust to level shifts. Each segment is a
+    straight line, so a linear trend has no change point. The partition minimizes RSS/σ² plus a penalty of 4 log n per
+    segment, where RSS is the residual sum of squares (Jackson et al. 2005, with the penalized cost of Killick et al.
+    2012).
 
-    `values` has the shape (n,) and no gaps. The time is O(n²), so callers pass at most 1440 readings.
+    `values` has the shape (n,) and no gaps. The running time is O(n²), so callers pass at most 1440 readings.
     """
     count = len(values)
     if count < 3 * MIN_SEGMENT_LENGTH or np.ptp(values) == 0:
@@ -60,9 +62,10 @@ def change_points(values: Floats) -> list[int]:
 
 
 def _refine_position(values: Floats, point: int) -> int:
-    """Move a change point to the nearby index that best separates the two levels.
+    """Return the index near `point` that best separates the level before the change from the level after it.
 
-    Whitening can blur the position, and a very recent change may be shorter than the minimum segment.
+    The position needs refining for two reasons. Whitening can blur it. Also, a very recent change is placed too early
+    if fewer than `MIN_SEGMENT_LENGTH` readings follow it.
     """
     is_last_possible = point == len(values) - MIN_SEGMENT_LENGTH
     nearby = range(point - 2, point + (MIN_SEGMENT_LENGTH if is_last_possible else 3))
@@ -76,8 +79,8 @@ def _refine_position(values: Floats, point: int) -> int:
 def _prune(values: Floats, points: list[int]) -> list[int]:
     """Remove change points by backward elimination, as long as the information criterion does not get worse.
 
-    The criterion estimates ρ again for each set of points. If ρ is higher than first estimated, some apparent changes
-    are only random drift, and this removes them.
+    `_information_criterion` estimates ρ again for each set of points. If ρ turns out higher than first estimated, some
+    apparent changes are only random drift. Pruning removes those change points.
     """
     best_criterion = _information_criterion(values, points)
     while points:
@@ -93,7 +96,10 @@ def _prune(values: Floats, points: list[int]) -> list[int]:
 
 
 def _information_criterion(values: Floats, points: list[int]) -> float:
-    """Return n log Σ e² + 4 log n per point, where e are the whitened residuals of a line through each segment."""
+    """Return n log Σ e², plus a penalty of 4 log n per change point. Lower is better.
+
+    A line is fitted to each segment, and e stands for the whitened residuals of these lines.
+    """
     count = len(values)
     residuals = values.copy()
     bounds = [0, *points, count]
@@ -103,12 +109,15 @@ def _information_criterion(values: Floats, points: list[int]) -> float:
         residuals[begin:end] -= residuals[begin:end].mean() + slope * offsets
     sum_of_squares = float(residuals @ residuals)
     rho = float(residuals[1:] @ residuals[:-1]) / sum_of_squares if sum_of_squares > 0 else 0.0
-    errors = residuals[1:] - rho * residuals[:-1]
-    return count * float(np.log(errors @ errors + 1e-300)) + _SEGMENT_PENALTY * float(np.log(count)) * len(points)
+    whitened = residuals[1:] - rho * residuals[:-1]
+    return count * float(np.log(whitened @ whitened + 1e-300)) + _SEGMENT_PENALTY * float(np.log(count)) * len(points)
 
 
 def robust_rho(values: Floats) -> float:
-    """Estimate ρ robustly to level shifts, as (median |yₜ₊₂ − yₜ| / median |yₜ₊₁ − yₜ|)² − 1 (Chakar et al. 2017)."""
+    """Estimate ρ in a way that is robust to level shifts.
+
+    The estimate is (median |yₜ₊₂ − yₜ| / median |yₜ₊₁ − yₜ|)² − 1 (Chakar et al. 2017).
+    """
     lag1_change = np.median(np.abs(np.diff(values)))
     lag2_change = np.median(np.abs(values[2:] - values[:-2]))
     return float(np.clip((lag2_change / lag1_change) ** 2 - 1, 0.0, MAX_RHO)) if lag1_change > 0 else 0.0

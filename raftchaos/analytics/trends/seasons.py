@@ -16,7 +16,7 @@ from raftchaos.analytics.forecasts.seasonality import detrended, seasonal_means
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
 
 _OUTLIER_DEVIATIONS = 4.0
-"""A reading is an outlier if it is this many standard deviations from the median of its phase."""
+"""A reading is an outlier if it is more than this many standard deviations from the median of its phase."""
 _HARMONICS = 3
 """The number of Fourier terms that approximate the shape of a season."""
 
@@ -25,11 +25,14 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     """Return the seasonally adjusted readings, and a mask of the outliers among them. Both have the shape of `values`.
 
     The season is estimated by STL (seasonal-trend decomposition using LOESS). Outliers are left out of that estimate,
-    because an event that happened in only one cycle is not part of the season. A reading is *paired* if another cycle
-    has a usable reading at the same phase. An unpaired reading says nothing about a trend, and becomes NaN.
+    because an event that happened in only one cycle is not part of the season.
 
-    Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. They
-    are scaled up to compensate, so that tests for a trend keep their error rate.
+    A reading is *usable* if it is neither NaN nor an outlier. A usable reading is *paired* if another cycle has a
+    usable reading at the same phase. An unpaired reading cannot be separated from the season, so it says nothing about
+    a trend and is returned as NaN.
+
+    Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. The
+    residuals are scaled up to compensate, so that tests for a trend keep their nominal false positive rate.
     """
     outliers = seasonal_outliers(detrended(values), period)
     is_usable = np.isfinite(values) & ~outliers
@@ -43,14 +46,17 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     paired_positions = np.where(is_paired, positions, np.nan)
     within_phase_positions = paired_positions - seasonal_means(paired_positions, period)
     within_phase_squares = float(np.nansum(within_phase_positions**2))
-    # STL accepts no gaps, so fill each with the value of a line plus the mean of its phase (Mundlak 1978).
+    # STL accepts no gaps, so fill each gap with a linear trend plus the mean of its phase. The slope of that trend is
+    # estimated only from differences between readings at the same phase (Mundlak 1978).
     slope = float(np.nansum(within_phase_positions * paired_values)) / within_phase_squares
     line = slope * positions + np.nanmean(paired_values)
-    expected = line + seasonal_means(np.where(is_usable, values - line, np.nan), period)
-    adjusted = values - periodic_season(np.where(is_usable, values, expected), period)
+    fill_values = line + seasonal_means(np.where(is_usable, values - line, np.nan), period)
+    adjusted = values - periodic_season(np.where(is_usable, values, fill_values), period)
     line = np.polyval(np.polyfit(positions[is_paired], adjusted[is_paired], 1), positions)
     residuals = adjusted - line
     count = int(is_paired.sum())
+    # The first ratio corrects for the degree of freedom that each phase uses up. The second ratio corrects for
+    # estimating the slope only within phases.
     variance_factor = (
         count
         / (count - len(np.unique(phase[is_paired])))
@@ -64,9 +70,11 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
 def seasonal_outliers(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
     """Return a mask of the readings that are far from the others at the same phase of the season.
 
-    `detrended_values` and the mask have the shape (n,). If a phase has only two readings and they disagree, the outlier
-    is the one further from a Fourier fit to the other phases. Outliers are reported only if most phases are clean,
-    meaning that they have at least two readings and no outlier.
+    `detrended_values` and the mask have the shape (n,). A phase is *clean* if it has at least two readings and no
+    outlier. Unless most phases are clean, no outliers are reported.
+
+    If a phase has only two readings and they disagree, a Fourier series is fitted to the clean phases. The reading that
+    is further from this fit is the outlier.
     """
     cycles = math.ceil(len(detrended_values) / period)
     padded = np.full(cycles * period, np.nan)

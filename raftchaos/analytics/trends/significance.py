@@ -21,8 +21,9 @@ class SlopeTest:
     slope: float
     """The slope per step. For the Mann-Kendall test, this is the Theil-Sen estimator."""
     low: float
+    """The lower bound of the slope's 95% confidence interval."""
     high: float
-    """`low` and `high` bound the 95% confidence interval of the slope."""
+    """The upper bound of the slope's 95% confidence interval."""
     statistic: float
     """The test statistic, which has a t distribution if there is no trend."""
     autocorrelation: Autocorrelation
@@ -45,13 +46,13 @@ class SlopeTest:
 def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> SlopeTest:
     """Fit a line with AR(1) errors by feasible generalized least squares, and test its slope.
 
-    The residuals of an ordinary fit give ρ, and the line is then fitted again to the whitened readings. The t statistic
-    has (n − 2)(1 − ρ)/(1 + ρ) degrees of freedom.
+    ρ is estimated from the residuals of an ordinary fit. The line is then fitted again to the whitened readings. The t
+    statistic has (n − 2)(1 − ρ)/(1 + ρ) degrees of freedom.
 
     Args:
         positions: The ascending step number of each reading, with the shape (n,).
         values: The readings, with the shape (n,) and without gaps.
-        level_shift: An optional indicator of shape (n,). Where it is 1, the line has another level but the same slope.
+        level_shift: An optional indicator of shape (n,). Where it is 1, the line is offset by a fitted constant.
     """
     from scipy.stats import t
 
@@ -84,9 +85,11 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
     """Run the Mann-Kendall test with a correction for autocorrelation, and estimate the Theil-Sen slope.
 
     The statistic is S = Σ sign(yⱼ − yᵢ) over i < j (Mann 1945, Kendall 1975). Its variance is n (n − 1)(2n + 5)/18,
-    reduced for ties and multiplied by (1 + ρ)/(1 − ρ), where ρ is the autocorrelation of the ranks of the residuals.
-    This is the correction of von Storch (1995), applied to the variance instead of the readings. The slope's interval
-    is bounded by the pairwise slopes at the ranks (N ± t √var S)/2 (Sen 1968).
+    reduced for ties. The variance is then multiplied by (1 + ρ)/(1 − ρ), where ρ is the autocorrelation of the ranks of
+    the residuals. This is the correction of von Storch (1995), applied to the variance instead of the readings.
+
+    For the slope's confidence interval, the N slopes between all pairs of readings are sorted. The bounds are the
+    slopes at the ranks (N ± t √var S)/2, where t is the 97.5% quantile of the t distribution (Sen 1968).
 
     `positions` and `values` are as for `least_squares`.
     """
@@ -103,17 +106,17 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
     autocorrelation = estimate_autocorrelation(_expand_to_grid(positions, ranks - ranks.mean()))
     ties = np.unique(values, return_counts=True)[1]
     variance_numerator = count * (count - 1) * (2 * count + 5) - float(np.sum(ties * (ties - 1) * (2 * ties + 5)))
-    deviation = float(np.sqrt(max(variance_numerator, 0.0) / 18 * autocorrelation.variance_inflation))
+    score_deviation = float(np.sqrt(max(variance_numerator, 0.0) / 18 * autocorrelation.variance_inflation))
     score = float(np.sum(np.sign(differences)))
     score -= np.sign(score)  # The continuity correction.
-    interval_ranks = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * deviation
-    low_rank = int(np.clip(np.floor((len(slopes) - interval_ranks) / 2), 0, len(slopes) - 1))
-    high_rank = int(np.clip(np.ceil((len(slopes) + interval_ranks) / 2), 0, len(slopes) - 1))
+    interval_width_in_ranks = float(t.ppf(0.975, autocorrelation.degrees_of_freedom)) * score_deviation
+    low_rank = int(np.clip(np.floor((len(slopes) - interval_width_in_ranks) / 2), 0, len(slopes) - 1))
+    high_rank = int(np.clip(np.ceil((len(slopes) + interval_width_in_ranks) / 2), 0, len(slopes) - 1))
     return SlopeTest(
         slope,
         float(slopes[low_rank]),
         float(slopes[high_rank]),
-        _test_statistic(score, deviation),
+        _test_statistic(score, score_deviation),
         autocorrelation,
         residuals,
     )
@@ -122,15 +125,15 @@ def mann_kendall(positions: Floats, values: Floats) -> SlopeTest:
 def drift_test(increments: Floats) -> SlopeTest:
     """Test whether the mean of a series' first differences, `increments`, differs from 0.
 
-    This suits a series that behaves like a random walk, such as a counter or the usage of a filling disk. The residuals
-    of such a series from a line are too correlated for a test, but its increments are not. In the result, `residuals`
-    are the increments minus their mean.
+    This test suits a series that behaves like a random walk, such as a counter or the usage of a disk that is filling
+    up. If a line is fitted to such a series, the residuals are too correlated for a test. The increments are much less
+    correlated. In the result, `residuals` holds the increments minus their mean.
     """
     from scipy.stats import t
 
     slope = float(increments.mean())
     residuals = _zero_if_rounding_error(increments - slope, increments)
-    # A strictly monotonic series has a trend, however correlated its increments are.
+    # A strictly monotonic series clearly has a trend, so the autocorrelation of its increments is ignored.
     is_monotonic = increments.min() * increments.max() > 0
     autocorrelation = Autocorrelation(0.0, len(increments)) if is_monotonic else estimate_autocorrelation(residuals)
     standard_error = float(np.std(residuals, ddof=2)) * float(
@@ -143,12 +146,15 @@ def drift_test(increments: Floats) -> SlopeTest:
 
 
 def _test_statistic(estimate: float, standard_error: float) -> float:
-    """Return the estimate in standard errors, or a very large number with its sign if the fit is perfect."""
+    """Return `estimate / standard_error`. If the standard error is 0, return 1e6 times the sign of `estimate`."""
     return estimate / standard_error if standard_error > 0 else float(np.sign(estimate)) * 1e6
 
 
 def _zero_if_rounding_error(residuals: Floats, values: Floats) -> Floats:
-    """Return zeros if the residuals are only the rounding errors of a perfect fit, which would look correlated."""
+    """Return `residuals`, or zeros if the residuals are negligible compared with `values`.
+
+    Such residuals are only the rounding errors of a perfect fit, and would appear to be autocorrelated.
+    """
     return residuals if np.abs(residuals).max() > 1e-9 * np.abs(values).max() else np.zeros_like(residuals)
 
 

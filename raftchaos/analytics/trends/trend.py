@@ -1,8 +1,9 @@
 """Finds the trend of a series: its direction, rate, confidence and change points.
 
 A *change point* is a reading at which the level or the slope changes, and a *level shift* is a jump to a new level. A
-*season* is a pattern that repeats, once per *cycle*. The *effective sample size* is the number of independent readings
-that would carry as much information as the correlated ones.
+*season* is a pattern that repeats. Each repetition is a *cycle*, and a position within the cycle is a *phase*. Adjacent
+readings are usually correlated, with the lag-1 autocorrelation ρ. The *effective sample size* is the number of
+independent readings that would carry the same information.
 
 Long series are downsampled first, which bounds the cost of the quadratic algorithms.
 """
@@ -27,29 +28,35 @@ from raftchaos.analytics.trends.significance import SlopeTest, drift_test, least
 from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
 MAX_POINTS = 1_440
-"""A longer series is downsampled to at most this many means."""
+"""A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""
 MIN_READINGS = 10
 MIN_EFFECTIVE_SIZE = 8.0
-"""With a smaller effective sample size, the tests exceed their nominal error rate."""
+"""The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
 SIGNIFICANCE_LEVEL = 0.05
 """The two-sided significance level of the trend tests."""
 MIN_CHANGE_DEVIATIONS = 1.0
-"""A trend must change the series by more than this many robust standard deviations of its residuals."""
+"""To count as a trend, the total change must exceed this many robust standard deviations of the residuals."""
 VOLATILITY_THRESHOLD = 0.3
 """A series without a trend is volatile if its standard deviation exceeds this fraction of its median."""
 _LEVEL_SHIFT_PENALTY = 4.0
-"""The cost of a level shift in the information criterion, in units of log n. Change points have the same cost."""
+"""The penalty for a level shift or a change point in the Bayesian information criterion, in units of log n."""
 _DRIFT_SIGNIFICANCE_LEVEL = 1e-3
-"""The two-sided significance level of the drift test. It is stricter, since that test finds trends more readily."""
+"""The two-sided significance level of the drift test, which tests the mean difference between adjacent readings.
+
+It is stricter than `SIGNIFICANCE_LEVEL`, because the drift test reports trends more readily than the other tests.
+"""
 _OUTLIER_DEVIATIONS = 10.0
 _MAX_OUTLIER_FRACTION = 0.01
 _HEAVY_TAIL_KURTOSIS = 3.0
-"""If the excess kurtosis of the residuals is higher, the rank-based Mann-Kendall test decides."""
+"""If the residuals' excess kurtosis exceeds this value, the rank-based Mann-Kendall test replaces least squares."""
 _HOUR = 3_600.0
 _DAY = 86_400.0
 _ROUNDING_TOLERANCE = 1e-9
 _MIN_SHIFT_VARIANCE_FRACTION = 0.3
-"""A level shift is considered only if it explains this fraction of the variance that a line and a season leave."""
+"""The fraction of the residual variance that a permanent level shift must explain to be considered.
+
+The residual variance is the variance remaining after fitting a line and a daily season.
+"""
 _RATE_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
     (72, "a day", 24.0),
@@ -70,19 +77,26 @@ class _AdjustedSeries(NamedTuple):
     changes: list[int]
     """The change points, as indices into the downsampled values."""
     criterion: float
-    """The Bayesian information criterion (BIC) of the seasons and the segment levels. Lower is better."""
+    """The Bayesian information criterion (BIC) of the model. Lower is better.
+
+    The model consists of the seasons and one constant level for each segment between change points.
+    """
 
 
 def find_trend(series: Series, metric: str = "value") -> Trend:
     """Return the trend of a series.
 
-    The detected seasons are removed with STL first. Something that happened in only one cycle counts as a change, not
-    as a trend. A long series is downsampled to at most 1440 means. The direction is one of the following:
+    First, the detected seasons are removed with STL (seasonal-trend decomposition using LOESS). An event that happened
+    in only one cycle is reported through change points, not as a trend. A long series is downsampled to at most
+    `MAX_POINTS` points.
+
+    In the result, `swing` is the ratio of the residuals' standard deviation to the median reading, and `independent` is
+    the effective sample size. `direction` is one of the following:
 
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
-    - *stable* or *volatile* otherwise, depending on whether the standard deviation around the line is below 30% of the
-      median. The confidence is the probability that the true standard deviation is on the same side of that threshold.
+    - Otherwise, *stable* if the standard deviation around the line is below 30% of the median, and *volatile* if it is
+      not. The confidence is the probability that the true standard deviation is on the same side of that threshold.
     - *unknown* with fewer than 10 readings, or an effective sample size below 8.
     """
     series = _resample_sparse(series)
@@ -103,7 +117,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
     changes = _describe_changes(series, adjusted, change_indices)
     level_shift, preamble = _best_level_shift(times, values, changes, metric)
     decisive_fit = rate_fit = least_squares(positions, values, level_shift)
-    test: _TestName = "generalisedLeastSquares"
+    test_name: _TestName = "generalisedLeastSquares"
 
     # Without a useful level shift, fit a plain line. The rate then comes from the robust Theil-Sen estimator.
     if level_shift is None or _is_inconclusive(decisive_fit):
@@ -111,21 +125,22 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         linear_fit = least_squares(positions, values)
         rate_fit = mann_kendall(positions, values)
         if _excess_kurtosis(linear_fit.residuals) > _HEAVY_TAIL_KURTOSIS:
-            test = "mannKendall"
-        decisive_fit = rate_fit if test == "mannKendall" else linear_fit
-        # The two slopes can disagree. For error counts, for example, most readings are 0, and so is the Theil-Sen
-        # slope.
+            test_name = "mannKendall"
+        decisive_fit = rate_fit if test_name == "mannKendall" else linear_fit
+        # If the Theil-Sen slope is 0 or has the opposite sign to the least-squares slope, report the rate of
+        # `decisive_fit` instead. For example, most error counts are 0, which makes the Theil-Sen slope 0.
         if rate_fit.slope * linear_fit.slope <= 0:
             rate_fit = decisive_fit
 
-    # If the residuals are too correlated for a line, test for drift, or else analyze only the latest segment.
+    # If the residuals are too correlated to test the slope, test for drift instead. If that test finds no trend,
+    # analyze only the readings since the last change point.
     if _is_inconclusive(decisive_fit):
         increments = np.diff(values) / np.diff(positions)
         jumps = _isolated_outliers(increments)  # A counter jumps when its process restarts.
         drift_fit = drift_test(increments[~jumps])
         if drift_fit.p_value < _DRIFT_SIGNIFICANCE_LEVEL and not _is_inconclusive(drift_fit):
             decisive_fit = rate_fit = drift_fit
-            test = "generalisedLeastSquares"
+            test_name = "generalisedLeastSquares"
             jump_count = int(jumps.sum())
             noun = "jump" if jump_count == 1 else "jumps"
             preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
@@ -134,8 +149,8 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
             if latest_trend.direction != "unknown":
                 return latest_trend
 
-    level = float(np.median(np.abs(values)))
-    direction, confidence = _classify(decisive_fit, level, abs(decisive_fit.slope) * float(positions[-1]))
+    median_level = float(np.median(np.abs(values)))
+    direction, confidence = _classify(decisive_fit, median_level, abs(decisive_fit.slope) * float(positions[-1]))
     steps_per_hour = _HOUR / step
     # After "<metric> went from ... to ...; apart from that ", the metric's name is not repeated.
     subject = "it" if preamble.endswith("that ") else metric
@@ -147,7 +162,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         rate_fit.slope * steps_per_hour,
         float(np.ptp(times)),
         is_seasonal=bool(periods),
-        is_mostly_zero=level == 0,
+        is_mostly_zero=median_level == 0,
     )
     return Trend(
         metric=metric,
@@ -157,8 +172,8 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         rate_low=rate_fit.low * steps_per_hour,
         rate_high=rate_fit.high * steps_per_hour,
         p_value=min(1.0, decisive_fit.p_value),
-        test=test,
-        swing=float(np.std(decisive_fit.residuals)) / level if level > 0 else 0.0,
+        test=test_name,
+        swing=float(np.std(decisive_fit.residuals)) / median_level if median_level > 0 else 0.0,
         readings=len(values),
         independent=decisive_fit.autocorrelation.effective_size,
         change_points=changes,
@@ -175,16 +190,18 @@ def _best_level_shift(
 ) -> tuple[Floats | None, str]:
     """Find the temporary or permanent level shift that fits the readings best.
 
-    Return an indicator of shape (n,) that is 1 during the shift, and the start of a sentence that describes it. Return
-    (None, "") unless the shift fits better than a straight line. This keeps an outage, or a deployment that slows all
-    requests, from being reported as a continuing trend.
+    Return an indicator of shape (n,) that is 1 during the shift, and the start of a sentence that describes the shift.
+    Return (None, "") if no shift fits better than a straight line.
+
+    Modeling the shift keeps a one-time event, such as an outage or a deployment that slows all requests, from being
+    reported as a continuing trend.
     """
     line = np.polynomial.Polynomial.fit(times, values, 1)
     best_squares = float(np.sum((values - line(times)) ** 2))
     indicator = None
     preamble = ""
-    # The information criterion is n log(squares) plus a penalty per shift. Convert that penalty into a factor, which
-    # the shift's sum of squares has to beat.
+    # The information criterion is n log(sum of squares), plus a penalty per shift. Apply that penalty by scaling down
+    # the line's sum of squares. A shift is then better if its sum of squares is below the scaled value.
     best_squares *= float(len(values)) ** (-_LEVEL_SHIFT_PENALTY / len(values))
     temporary_shifts = [(change, later.at) for change, later in itertools.pairwise(changes)]
     for change, end in [*temporary_shifts, *((change, np.inf) for change in changes)]:
@@ -206,11 +223,15 @@ def _remove_seasons(series: Series) -> _AdjustedSeries:
     A permanent level shift can hide a daily season or look like a weekly one. Seasons are therefore also detected with
     the shift removed, and the result with the better BIC is used.
     """
-    without_shift = _adjust(series, np.zeros(len(series)))
+    adjusted_directly = _adjust(series, np.zeros(len(series)))
     if (shift := _permanent_shift(series)) is None:
-        return without_shift
-    with_shift = _adjust(series, shift)
-    return with_shift if with_shift.periods and with_shift.criterion < without_shift.criterion else without_shift
+        return adjusted_directly
+    adjusted_with_shift_removed = _adjust(series, shift)
+    return (
+        adjusted_with_shift_removed
+        if adjusted_with_shift_removed.periods and adjusted_with_shift_removed.criterion < adjusted_directly.criterion
+        else adjusted_directly
+    )
 
 
 def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
@@ -226,17 +247,19 @@ def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
     squares = sum(
         float(np.sum((segment - segment.mean()) ** 2)) for segment in np.split(values, change_indices) if len(segment)
     )
-    parameters = _LEVEL_SHIFT_PENALTY * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
-    criterion = len(values) * np.log(squares + 1e-300) + parameters * np.log(len(values) + 1)
+    parameter_count = _LEVEL_SHIFT_PENALTY * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
+    criterion = len(values) * np.log(squares + 1e-300) + parameter_count * np.log(len(values) + 1)
     return _AdjustedSeries(periods, adjusted + shift, outliers, change_indices, float(criterion))
 
 
 def _permanent_shift(series: Series) -> Floats | None:
-    """Return the step function that best fits the residuals of a line and a daily season, or None if it is small.
+    """Return the step function that best fits the residuals remaining after fitting a line and a daily season.
 
-    The result has the shape (n,) and is 0 before its jump. The line and the season are projected out of both the
-    readings and the step function (the Frisch-Waugh-Lovell theorem). Suffix sums then evaluate all positions of the
-    jump at once.
+    Return None if the step function explains too little of their variance. Otherwise the result has the shape (n,) and
+    is 0 before its jump.
+
+    The line and the season are projected out of both the readings and the step function (the Frisch-Waugh-Lovell
+    theorem). With suffix sums, all possible positions of the jump are then evaluated at once.
     """
     count = len(series)
     steps_per_day = round(_DAY / series.step)
@@ -255,10 +278,13 @@ def _permanent_shift(series: Series) -> Floats | None:
         return None
     residuals = residuals - line * (line @ residuals) / (line @ line)
 
-    # For each position of the jump, compute the squared norm of the step function after that projection.
-    presence = np.zeros((math.ceil(count / period), period))
-    presence.reshape(-1)[:count] = has_reading
-    norm_terms = presence * (1 - (2 * suffix_sums(presence) - 1) / np.maximum(presence.sum(axis=0), 1))
+    # For each position of the jump, compute the squared norm of the step function after projecting out the line and the
+    # season.
+    has_reading_by_cycle = np.zeros((math.ceil(count / period), period))
+    has_reading_by_cycle.reshape(-1)[:count] = has_reading
+    norm_terms = has_reading_by_cycle * (
+        1 - (2 * suffix_sums(has_reading_by_cycle) - 1) / np.maximum(has_reading_by_cycle.sum(axis=0), 1)
+    )
     step_norms = suffix_sums(norm_terms.reshape(-1)[:count]) - suffix_sums(line) ** 2 / (line @ line)
 
     heights = np.divide(
@@ -267,14 +293,15 @@ def _permanent_shift(series: Series) -> Floats | None:
     explained_squares = heights * suffix_sums(residuals)
     if explained_squares.max() <= _MIN_SHIFT_VARIANCE_FRACTION * float(residuals @ residuals):
         return None
-    # With two days of data, the same time on either day fits equally well. Prefer the one where the readings jump more.
+    # With two days of data, a jump at a given time of day fits equally well on either day. Break the tie in favor of
+    # the position with the larger difference between adjacent readings.
     jumps = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))
     best_index = int(np.argmax(explained_squares / explained_squares.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
     return np.where(np.arange(count) >= best_index, heights[best_index], 0.0)
 
 
 def _trend_since_last_change(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
-    """Return the trend since the last change point, which is the relevant one if there is no overall trend."""
+    """Return the trend since the last change point. Used if the overall trend is inconclusive."""
     since = changes[-1].at
     trend = find_trend(series.between(since, np.inf), metric)
     elapsed = duration(float(series.times[-1]) + series.step - since)
@@ -282,9 +309,9 @@ def _trend_since_last_change(series: Series, changes: tuple[ChangePoint, ...], m
 
 
 def _resample_sparse(series: Series) -> Series:
-    """Average a sparse series over the median distance between its readings.
+    """Resample a sparse series by averaging, so that its step is the median distance between its readings.
 
-    Autocorrelation can only be estimated from readings in adjacent steps.
+    This is necessary because autocorrelation can only be estimated from readings in adjacent steps.
     """
     reading_indices = np.flatnonzero(np.isfinite(series.values))
     spacing = int(np.median(np.diff(reading_indices))) if len(reading_indices) > 1 else 1
@@ -297,10 +324,10 @@ def _resample_sparse(series: Series) -> Series:
 
 
 def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floats, float]:
-    """Return the times and values without gaps, and their step.
+    """Drop the gaps from a series and downsample it if it is long. Return the new times, values and step.
 
-    More than `MAX_POINTS` readings are averaged in equal blocks. A block is dropped unless more than half of it has
-    readings.
+    If there are more than `MAX_POINTS` readings, they are averaged in blocks of equal length. A block is dropped unless
+    more than half of its steps have readings.
     """
     has_reading = np.isfinite(values)
     block_size = math.ceil(len(values) / MAX_POINTS) if has_reading.sum() > MAX_POINTS else 1
@@ -324,8 +351,8 @@ def _classify(fit: SlopeTest, level: float, total_change: float) -> tuple[TrendD
     """
     if _is_inconclusive(fit):
         return "unknown", 0.0
-    # With thousands of readings, even a tiny slope is significant. Days always differ a little, so a trend must also be
-    # large compared with the spread of the residuals.
+    # With thousands of readings, even a tiny slope is significant, and a metric always differs a little from one day to
+    # the next. A trend must therefore also be large compared with the spread of the residuals.
     spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.residuals - np.median(fit.residuals))))
     probability_rising = fit.probability_rising if total_change > MIN_CHANGE_DEVIATIONS * spread else 0.5
     if probability_rising > 1 - SIGNIFICANCE_LEVEL / 2:
@@ -339,7 +366,10 @@ def _classify(fit: SlopeTest, level: float, total_change: float) -> tuple[TrendD
 
 
 def _isolated_outliers(values: Floats) -> npt.NDArray[np.bool_]:
-    """Return a mask of the extreme values if they are rare, so that a single one does not make a series volatile."""
+    """Return a mask of the extreme values. The mask is all False if more than 1% of the values are extreme.
+
+    Excluding these rare values keeps a single outlier from making a series count as volatile.
+    """
     distances = np.abs(values - np.median(values))
     is_extreme = distances > _OUTLIER_DEVIATIONS * MAD_TO_SIGMA * np.median(distances)
     return is_extreme if is_extreme.mean() <= _MAX_OUTLIER_FRACTION else np.zeros(len(values), dtype=np.bool_)
@@ -369,21 +399,21 @@ def _excess_kurtosis(residuals: Floats) -> float:
 
 
 def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tuple[ChangePoint, ...]:
-    """Return the time of each change point in `adjusted`, with the levels before and after it.
+    """Return the time of each change point in the seasonally adjusted readings, with the levels before and after it.
 
-    The seasonal component of the shorter segment is added to both levels, so that they resemble values that users have
-    actually seen.
+    The adjusted levels may differ from any value that users have seen. To make them recognizable, the same seasonal
+    offset is added to both: the median seasonal component of the shorter of the two adjacent segments.
     """
     times, values, _ = downsample(series.times, adjusted, series.step)
-    _, seasons, _ = downsample(series.times, series.values - adjusted, series.step)
+    _, seasonal_component, _ = downsample(series.times, series.values - adjusted, series.step)
     bounds = [0, *change_indices, len(values)]
     changes = []
     for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
-        shorter = slice(begin, point) if point - begin < end - point else slice(point, end)
-        seasonal_offset = np.median(seasons[shorter])
+        shorter_segment = slice(begin, point) if point - begin < end - point else slice(point, end)
+        seasonal_offset = np.median(seasonal_component[shorter_segment])
         segments = values[begin:point], values[point:end]
         levels = [float(np.median(segment)) for segment in segments]
-        if levels[0] == levels[1]:  # For errors, most readings may be 0 both before and after the change.
+        if levels[0] == levels[1]:  # The medians can be equal: most error counts may be 0 on both sides.
             levels = [float(np.mean(segment)) for segment in segments]
         before, after = (level + float(seasonal_offset) for level in levels)
         changes.append(ChangePoint(at=float(times[point]), before=before, after=after))

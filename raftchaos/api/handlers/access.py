@@ -1,7 +1,7 @@
 """Handlers for sessions, tokens, client certificates and certificate authorities (CAs).
 
-An *API token* authenticates requests, and a *join token* lets a new member join the cluster. A response's *envelope*
-gives the Raft index of its data.
+An *API token* authenticates requests, and a *join token* lets a new node join the cluster. A response's *envelope* is
+the set of fields that give the Raft index at which its data was read or written.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the caller's name and role, or 401 if the request has no credentials."""
     caller = CALLER.get()
     if caller is None:
-        # Return the error instead of raising it, which would count as a failed login. The console calls this route only
-        # to decide whether to show its sign-in form.
+        # Return the error, because raising it would count as a failed login. The web console calls this route only to
+        # decide whether to show its sign-in form.
         return problem_response(Unauthenticated("you are not signed in", hint="sign in with a token"))
     token = context.services.state.access.tokens.get(caller.token)
     view = SessionView(
@@ -60,6 +60,7 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     access = read.state.access
     now_ms = context.now_ms()
+    # In both lists, `ended` means that the token has expired.
     api_tokens = [
         TokenView(
             id=token.id,
@@ -100,6 +101,7 @@ async def create_certificate(context: Context, request: web.Request) -> web.Stre
     """Issue a client certificate, which is listed and revoked like a token."""
     body = await parse_body(request, CertificateBody)
     seconds = body.seconds or _DEFAULT_TOKEN_LIFETIME_SECONDS
+    # `body.request` is the certificate signing request, in PEM format.
     creation = context.services.access.create_certificate(body.name, body.role, seconds, body.request)
     chain, authorities = await await_write(context, creation)
     return json_response(IssuedCertificate(chain, authorities, **context.envelope_after_write), status=201)
@@ -108,6 +110,7 @@ async def create_certificate(context: Context, request: web.Request) -> web.Stre
 async def create_join_token(context: Context, request: web.Request) -> web.StreamResponse:
     """Create a join token. Its secret is returned only in this response."""
     body = await parse_body(request, JoinTokenBody)
+    # `body.single` says whether the token can be used only once.
     creation = context.services.access.create_join_token(body.seconds or limits.JOIN_TOKEN_LIFETIME, body.single)
     return json_response(replace(await await_write(context, creation), **context.envelope_after_write), status=201)
 
@@ -124,20 +127,24 @@ async def authority(context: Context, request: web.Request) -> web.StreamRespons
     """Return the trusted CAs, and the nodes that have not yet switched to the newest."""
     read = await read_state(context, request)
     access = read.state.access
-    newest_ca = list(access.authorities)[-1] if access.authorities else ""
+    newest_fingerprint = list(access.authorities)[-1] if access.authorities else ""
     outdated_nodes = {}
     for name in sorted(read.state.nodes):
         identity = access.identities.get(name)
-        if identity is None or newest_ca not in identity.trusted_fingerprints:
+        if identity is None or newest_fingerprint not in identity.trusted_fingerprints:
             outdated_nodes[name] = "does not trust the newest CA"
-        elif identity.issuer != newest_ca:
+        elif identity.issuer != newest_fingerprint:
             outdated_nodes[name] = "has an old certificate"
-    views = [AuthorityView(key, ca.certificate, key == access.signer) for key, ca in access.authorities.items()]
+    # `access.signer` is the fingerprint of the CA that signs new certificates.
+    views = [
+        AuthorityView(fingerprint, ca.certificate, fingerprint == access.signer)
+        for fingerprint, ca in access.authorities.items()
+    ]
     return json_response(Authorities(tuple(views), outdated_nodes, **read.envelope))
 
 
 async def rotate_authority(context: Context, request: web.Request) -> web.StreamResponse:
     """Start to replace the cluster's CA, without closing any connections."""
     await parse_body(request, EmptyBody)
-    rotation = await await_write(context, context.services.access.rotate_ca())
-    return json_response(RotatedAuthority(rotation, **context.envelope_after_write))
+    new_fingerprint = await await_write(context, context.services.access.rotate_ca())
+    return json_response(RotatedAuthority(new_fingerprint, **context.envelope_after_write))

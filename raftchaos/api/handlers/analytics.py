@@ -95,12 +95,12 @@ async def health(context: Context, request: web.Request) -> web.StreamResponse:
 async def impact(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the impact of a task on latency and errors."""
     read = await read_state(context, request)
-    task = request.match_info["id"]
+    task_id = request.match_info["id"]
     now_ms = context.now_ms()
-    start, end = fault_period(find_task(read.state, task, now_ms), now_ms)
+    start, end = fault_period(find_task(read.state, task_id, now_ms), now_ms)
     lookback_seconds = _LOOKBACK_FACTOR * max(_HOUR_SECONDS, end - start)
-    faults = other_fault_periods(read.state, task, start - lookback_seconds, now_ms)
-    return await _query_analyst(context, "impact", start=start, end=end, faults=faults)
+    other_periods = other_fault_periods(read.state, task_id, start - lookback_seconds, now_ms)
+    return await _query_analyst(context, "impact", start=start, end=end, faults=other_periods)
 
 
 async def _query_analyst(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
@@ -108,7 +108,11 @@ async def _query_analyst(context: Context, query_name: str, **fields: Any) -> we
 
 
 def _step_parameter(request: web.Request, start: float, end: float) -> int | None:
-    """Return the query parameter `stepSeconds`, if given. Raise UsageError if the range has too many steps."""
+    """Return the query parameter `stepSeconds`, or None if it is missing or 0.
+
+    Raises:
+        UsageError: The range from `start` to `end` has too many steps.
+    """
     step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
     if step and (end - start) / step > _MAX_SERIES_POINTS:
         raise UsageError(
@@ -135,7 +139,10 @@ def _periods_parameter(request: web.Request) -> list[float]:
 def _range_parameters(
     context: Context, request: web.Request, default_seconds: float = _HOUR_SECONDS
 ) -> tuple[float, float]:
-    """Return the query parameters `start` and `end`, which default to the last `default_seconds`."""
+    """Return the query parameters `start` and `end`, in seconds since the epoch.
+
+    `end` defaults to the current time, and `start` to `default_seconds` before `end`.
+    """
     now = context.clock.wall()
     end = _time_parameter(request, "end", now)
     start = _time_parameter(request, "start", end - default_seconds)
