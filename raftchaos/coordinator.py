@@ -1,12 +1,13 @@
-"""The Python quick start, which runs an experiment on a local cluster in a few lines.
+"""A small Python API that runs an experiment on a local cluster in a few lines.
 
     async with DistributedCoordinator("node-1") as coordinator:
         await coordinator.register_node("node-2")
         task = await coordinator.create_task(OrchestratedScenario("test").add_step(ScenarioStep("slow", "latency")))
         print((await task.wait()).verdict)
 
-This is a thin layer. It starts the cluster's servers, called *peers* or *nodes*, as child processes. Everything else
-goes through `Client`, which is available as `coordinator.client`. A *task* is a submitted experiment.
+This module is a thin layer over `Client`, which is available as `coordinator.client`. The module itself only starts and
+stops the cluster's servers, called *peers*, as child processes. A *node* is the cluster's record of a peer. An
+experiment is described by a *document* of the kind `ChaosOrchestration`, and a *task* is a submitted experiment.
 """
 
 from __future__ import annotations
@@ -29,7 +30,11 @@ _POLL_INTERVAL_SECONDS = 0.1
 
 @dataclass(frozen=True, slots=True)
 class ScenarioStep:
-    """A step that applies a fault type or a built-in scenario. `parameters` uses the same keys as a document."""
+    """A step of an experiment.
+
+    `scenario` names either a fault type, such as `latency`, or a built-in scenario (a predefined set of faults).
+    `parameters` has the same keys as a step's `parameters` in an experiment document.
+    """
 
     name: str
     scenario: str
@@ -65,8 +70,9 @@ class OrchestratedScenario:
     ) -> None:
         """Create an experiment without steps.
 
-        The arguments correspond to the fields of a document. Without `steady_state`, the task does not check whether
-        the service survived.
+        The arguments correspond to the fields of an experiment document, where `mode` is called `coordinationMode`.
+        `steady_state` lists the health checks of the service under test. Without it, the task injects the faults but
+        does not check whether the service stays healthy.
         """
         self.name = name
         self.mode = mode
@@ -82,7 +88,10 @@ class OrchestratedScenario:
         return self
 
     def to_document(self) -> Json:
-        """Return the ChaosOrchestration document, as `raftchaos run` accepts it. It is validated on submission."""
+        """Return the ChaosOrchestration document, in the form that `raftchaos run` accepts.
+
+        The document is not validated until it is submitted.
+        """
         spec: Json = {"coordinationMode": self.mode, "steps": [step.to_document() for step in self.steps]}
         if self.description:
             spec["description"] = self.description
@@ -125,14 +134,14 @@ class TaskHandle:
 
 
 class DistributedCoordinator:
-    """A cluster on which to run experiments.
+    """Starts a local cluster or connects to a running one, and runs experiments on it.
 
     Without `address`, the coordinator starts a peer called `name` as a child process on free loopback ports, and
     `register_node` starts more peers. Their data is stored in `directory`, or by default in a temporary directory that
-    is removed at the end.
+    `stop` removes.
 
-    With `address` (API addresses as `HOST:PORT[,…]`), it connects to a running cluster and neither starts nor stops any
-    peer.
+    With `address` (API addresses as `HOST:PORT[,…]`), the coordinator connects to a running cluster and neither starts
+    nor stops any peer.
     """
 
     def __init__(self, name: str, *, address: str | None = None, directory: str | Path | None = None) -> None:
@@ -145,7 +154,7 @@ class DistributedCoordinator:
 
     @property
     def client(self) -> Client:
-        """The cluster's API client, for all other operations. Raises UsageError before `start`."""
+        """The API client, for operations that this class does not offer. Raises UsageError before `start` is called."""
         if self._client is None:
             raise UsageError(
                 f"the coordinator {self.name} is not started", hint="call `await coordinator.start()` first"
@@ -184,11 +193,11 @@ class DistributedCoordinator:
             raise
 
     async def register_node(self, name: str) -> NodeView:
-        """Start another peer that joins the cluster, and return its node once it is active.
+        """Start another peer that joins the cluster, and return the cluster's record of it once its status is `active`.
 
         Raises:
-            UsageError: The name is taken, or the coordinator was created with `address`. Peers of such a cluster are
-                started with `raftchaos peer`.
+            UsageError: The name is taken, or the coordinator was created with `address`. To add a peer to a cluster
+                that was started elsewhere, run `raftchaos peer`.
             HostEnvironmentError: The peer cannot start.
         """
         client = self.client
@@ -228,6 +237,10 @@ class DistributedCoordinator:
             await asyncio.to_thread(temporary.cleanup)
 
     async def _start_peer(self, name: str, join: str | None) -> None:
+        """Start a peer, and recreate the client so that it knows the addresses of all peers.
+
+        `join` is the API address of an existing peer, or None to create a new cluster.
+        """
         peer = PeerProcess(name, self._directory(), join=join)
         self._peers[name] = peer
         try:

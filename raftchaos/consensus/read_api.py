@@ -1,6 +1,7 @@
-"""Linearizable reads through any peer. A follower asks its leader for the read index.
+"""Linearizable reads on any peer, whether it is the leader or a follower.
 
-The *read index* is the log index that a peer must have applied before its state is up to date; see `raft.read_index`.
+The *read index* is the log index that a peer must have applied before its state is up to date; see `raft.read_index`. A
+follower asks its leader for this index.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from raftchaos.consensus.raft.node import RaftNode
 
 
 class Reads:
-    """The coroutines behind `Replica.read_barrier` and `Replica.confirm_leadership`. The caller sets their timeouts."""
+    """Implements `Replica.read_barrier` and `Replica.confirm_leadership`, which add the timeouts."""
 
     def __init__(self, node: RaftNode, waiters: Waiters, incarnation: int) -> None:
         self._node = node
@@ -27,7 +28,7 @@ class Reads:
         self._replies: dict[str, asyncio.Future[int | None]] = {}
 
     async def confirm_leadership(self) -> int | None:
-        """Return the read index once a majority has confirmed this leader, or None if this peer does not lead."""
+        """Return the read index once a majority has confirmed that this peer leads, or None if it does not lead."""
         future: asyncio.Future[int | None] = asyncio.get_running_loop().create_future()
 
         def resolve(index: int | None) -> None:
@@ -38,7 +39,10 @@ class Reads:
         return await future
 
     async def read_barrier(self) -> int:
-        """Return the read index once this peer has applied it. A read has no effect, so retries are safe."""
+        """Obtain the read index, wait until this peer has applied the log up to that index, and return the index.
+
+        A failed request for the index is retried, which is safe because a read changes nothing.
+        """
         state = self._state
         while (index := await self._request_read_index()) is None:
             await self._pause_before_retry()
@@ -46,6 +50,11 @@ class Reads:
         return index
 
     async def _request_read_index(self) -> int | None:
+        """Make one attempt to obtain the read index from the leader, and return None if it fails.
+
+        `route_to_leader` changes when the leader or the term changes, or when the connection to the leader breaks. The
+        request may then have been lost, so the attempt ends.
+        """
         state = self._state
         await self._waiters.until(lambda: state.leader is not None)
         leader = state.leader
@@ -66,6 +75,7 @@ class Reads:
             del self._replies[request_id]
 
     async def _pause_before_retry(self) -> None:
+        """Wait for one heartbeat interval, or until `route_to_leader` changes."""
         state = self._state
         route = state.route_to_leader
         with contextlib.suppress(TimeoutError):

@@ -1,8 +1,10 @@
-"""A peer's replica of the Raft log, which is the only interface between consensus and the other packages.
+"""A peer's replica of the Raft log, through which the other packages of a running peer use Raft.
 
-A member is a *voter*, or an *observer* that receives the log but does not vote. The *journal* holds the log, the
-snapshot and the vote on disk. A *tick* is one pass in which the Raft node does its pending work. *Application messages*
-are messages of other packages that travel over the Raft connections.
+A *peer* is one server of the cluster, and "the node" is the peer's `RaftNode`, which runs the Raft algorithm. A *tick*
+is one pass in which the node does its pending work. The *journal* holds the log, the snapshot and the vote on disk.
+
+Each member of the cluster is either a *voter* or an *observer*. An observer receives the log but does not vote.
+*Application messages* are messages that other packages send over the Raft connections.
 """
 
 from __future__ import annotations
@@ -38,7 +40,10 @@ __all__ = ["Replica", "ReplicaConfig"]
 logger = logging.getLogger(__name__)
 
 _MAX_UNSENT_BYTES_FOR_MESSAGES: Final = 1024 * 1024
-"""An application message is dropped if its recipient has a larger backlog, because the log has priority."""
+"""An application message is dropped if more bytes than this are already queued for its recipient.
+
+Replicating the log has priority over application messages.
+"""
 
 
 class Replica:
@@ -54,7 +59,7 @@ class Replica:
         self.config = config
         self.name = config.name
         self.meter = Meter()
-        """The receiver of measurements. The default discards them, until the peer installs a real meter."""
+        """The receiver of measurements. The default meter discards them; the peer replaces it with a real one."""
         self.failure: BaseException | None = None
         """The error that has stopped this replica, or None."""
         self.stopped = asyncio.Event()
@@ -66,7 +71,7 @@ class Replica:
         self._message_handlers: list[Callable[[str, dict[str, Any]], None]] = []
         self._applied_callbacks: list[Callable[[], None]] = []
         self._change_callbacks: list[Callable[[], None]] = []
-        self._change_scheduled = True  # Changes are first reported by `start`.
+        self._change_scheduled = True  # This suppresses change callbacks until `start` resets the flag.
         self._reported_applied_index = max(1, journal.snapshot_index)
         if journal.snapshot is not None:
             try:
@@ -108,9 +113,10 @@ class Replica:
 
     @classmethod
     def join(cls, config: ReplicaConfig, machine: StateMachine, *, members: dict[str, str], **options: Any) -> Self:
-        """Create a peer that waits for a leader to add it. The options and errors are those of `create`.
+        """Create a replica that waits for the leader of an existing cluster to add it as a member.
 
-        `members` maps the names of the cluster's voters to their Raft addresses.
+        `members` maps the names of the cluster's voters to their Raft addresses. The options and errors are those of
+        `create`.
         """
         bootstrap.create_joiner(config.data_dir, cluster_id=config.cluster_id, name=config.name, peers=members)
         return cls.open(config, machine, **options)
@@ -124,11 +130,13 @@ class Replica:
         clock: Clock | None = None,
         rng: random.Random | None = None,
     ) -> Self:
-        """Continue from the data directory. `clock` stamps the entries that this peer appends as the leader.
+        """Open the existing replica in the data directory.
+
+        `clock` provides the timestamps of the entries that this peer appends as the leader.
 
         Raises:
             DataCorrupt: A file is damaged. The error names it.
-            MachineUnusable: A file cannot be accessed or has another format version.
+            HostEnvironmentError: A file cannot be accessed or has an unsupported format version.
         """
         journal = bootstrap.open_journal(config.data_dir, cluster_id=config.cluster_id, name=config.name)
         try:
@@ -141,14 +149,14 @@ class Replica:
 
     @staticmethod
     def exists(data_dir: Path) -> bool:
-        """Return whether the data directory holds a replica, so that `open` applies rather than `create` or `join`."""
+        """Return whether the data directory holds a replica. If it does, use `open` instead of `create` or `join`."""
         return bootstrap.exists(data_dir)
 
     async def start(self) -> None:
         """Bind the Raft port and take part in the cluster.
 
         Raises:
-            MachineUnusable: The port cannot be bound.
+            HostEnvironmentError: The port cannot be bound.
         """
         self._driver.start(self.node)
         if self.failure is None:
@@ -216,7 +224,7 @@ class Replica:
 
     @property
     def is_member(self) -> bool:
-        """Whether this peer votes or observes according to its log, including uncommitted changes."""
+        """Whether this peer is a voter or an observer according to its own log, including uncommitted changes."""
         return self.name in self.node.state.configuration
 
     @property
@@ -226,12 +234,12 @@ class Replica:
 
     @property
     def refused(self) -> bool:
-        """Whether most of the other voters say that this peer is not a member."""
+        """Whether most of the other voters refuse this peer's connections because they do not consider it a member."""
         return status.is_refused_as_member(self.node, self.network.refused_by)
 
     @property
     def removed(self) -> bool:
-        """Whether this peer was removed, according to its log or to the other voters."""
+        """Whether this peer was removed from the cluster, according to its own log or to the other voters."""
         return self.node.membership.removal_committed or self.refused
 
     @property
@@ -268,18 +276,24 @@ class Replica:
     async def propose(
         self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
     ) -> ProposalResult:
-        """Replicate a command through any peer, and wait until this one has applied it."""
+        """Replicate a command, and wait until this peer has applied it. A follower forwards it to the leader."""
         self._check_running()
         return await self._proposals.propose(request_id, command, timeout)
 
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
-        """Append a command only if this peer leads in exactly `term`. The command is never forwarded or repeated."""
+        """Append a command if this peer is the leader of `term`, and return whether the command was appended.
+
+        The command is never forwarded or retried.
+        """
         if self.stopped.is_set() or not self.node.state.leads_in(term) or len(command) > limits.MAX_COMMAND_BYTES:
             return False
         return self.node.append_command(request_id, command)
 
     async def read_barrier(self, *, timeout: float) -> int:
-        """Return a linearizable read index once this peer has applied it."""
+        """Wait until this peer has applied everything that was committed before this call, and return that log index.
+
+        Reading the local state afterward is linearizable.
+        """
         self._check_running()
         try:
             async with asyncio.timeout(timeout):
@@ -302,34 +316,37 @@ class Replica:
     # Members
 
     async def add_voter(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Send a running peer the log, and then make it a voter."""
+        """Send the log to a running peer, and then make that peer a voter."""
         self._check_running()
         await self._changes.add_voter(name, raft_address, timeout)
 
     async def add_observer(self, name: str, raft_address: str, *, timeout: float) -> None:
-        """Send a running peer the log, and then make it an observer."""
+        """Send the log to a running peer, and then make that peer an observer."""
         self._check_running()
         await self._changes.add_observer(name, raft_address, timeout)
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or an observer. A leader that removes itself hands over first."""
+        """Remove a voter or an observer. To remove itself, a leader first transfers leadership to another voter."""
         self._check_running()
         await self._changes.remove_member(name, timeout)
 
     async def transfer_leadership(self, *, timeout: float) -> bool:
-        """Hand the leadership to the most up-to-date voter, and return whether that happened in time."""
+        """Transfer leadership to the most up-to-date voter, and return whether that happened before the timeout."""
         self._check_running()
         return await self._changes.transfer_leadership(timeout)
 
     def set_address(self, name: str, raft_address: str) -> None:
-        """Connect to a member at another address from now on. Names of non-members are ignored."""
+        """Use a new address for future connections to a member. Do nothing if `name` is not a member."""
         if name in self.network.addresses:
             self.network.add_peer(name, raft_address)
 
     # Application messages and callbacks
 
     def send(self, peer: str, message: dict[str, Any]) -> bool:
-        """Send an unreliable application message to a peer, which may be this one."""
+        """Send an application message to another peer or to this one.
+
+        Returns False if the message was dropped. True does not guarantee delivery.
+        """
         if self.stopped.is_set():
             return False
         if peer == self.name:
@@ -351,14 +368,14 @@ class Replica:
         """Register a callback for changes of the leader, the term, the connections or the members."""
         self._change_callbacks.append(callback)
 
-    # The node's interface; see `raft.state.RaftOwner`
+    # Methods that the node calls; see `raft.state.RaftOwner`
 
     def wake(self) -> None:
         """Schedule a tick."""
         self._driver.wake()
 
     def apply(self, entry: CommittedEntry) -> None:
-        """Apply a committed command, and answer the local callers that wait for it."""
+        """Apply a committed command, and pass the result to any local `propose` call that is waiting for it."""
         result = self._machine.apply(entry)
         self._proposals.on_applied(
             entry.request_id, ProposalResult(entry.index, result if isinstance(result, dict) else {})
@@ -369,7 +386,7 @@ class Replica:
         return self._machine.snapshot()
 
     def restore(self, state: bytes) -> None:
-        """Replace the state with the leader's."""
+        """Replace the state with one from the leader's snapshot."""
         self._machine.restore(state)
         self._proposals.on_snapshot_installed()
 
@@ -378,7 +395,7 @@ class Replica:
         self.meter.snapshot_made(seconds)
 
     def on_tick(self) -> None:
-        """Report newly applied entries, and wake the waiters whose condition is now true."""
+        """Run the `on_applied` callbacks if entries were applied, and wake the waiters whose condition now holds."""
         applied_index = self.node.state.library.applied_index
         if applied_index != self._reported_applied_index:
             self._reported_applied_index = applied_index
@@ -386,7 +403,7 @@ class Replica:
         self.waiters.check()
 
     def on_status_change(self) -> None:
-        """Schedule one report for all changes in this turn of the event loop."""
+        """Schedule the `on_change` callbacks. They run once for all changes in the same event loop iteration."""
         if not self._change_scheduled:
             self._change_scheduled = True
             self._loop.call_soon(self._report_change)
@@ -415,18 +432,18 @@ class Replica:
             case "remove_me":
                 self._changes.on_removal_request(peer)
 
-    # The network's interface; see `transport.tcp.NetworkListener`
+    # Methods that the network calls; see `transport.tcp.NetworkListener`
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
-        """Learn from a connecting peer whether the local configuration is out of date."""
+        """Check whether a connecting peer knows of a committed membership change that this peer lacks."""
         self.node.recovery.on_peer_configuration(peer, committed_configuration_index)
 
     def on_connected(self, peer: str) -> None:
-        """Pass a new connection on to the node."""
+        """Tell the node that a peer has connected."""
         self.node.on_connected(peer)
 
     def on_disconnected(self, peer: str) -> None:
-        """Pass the end of a connection on to the node."""
+        """Tell the node that a peer has disconnected."""
         self.node.on_disconnected(peer)
 
     def on_received(self, peer: str, message: dict[str, Any]) -> None:

@@ -1,7 +1,8 @@
 """The views of a `RaftNode` that other packages read: its status, its quorum and its metrics.
 
-An *observer* is a member that does not vote. A *configuration* is the list of members as of some log entry. A voter is
-*recovering* while it catches up after a loss of data, and cannot vote during that time.
+A *peer* is one server of the cluster, and each peer runs one `RaftNode`. An *observer* is a member that does not vote.
+A *configuration* is the list of members as of some log entry. A voter is *recovering* while it catches up after a loss
+of data, and cannot vote during that time.
 """
 
 from __future__ import annotations
@@ -15,7 +16,13 @@ from raftchaos.model.api.cluster import Quorum
 
 
 def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaStatus:
-    """Return the node's status. A replica that has stopped has no leader and reaches no voter."""
+    """Return the node's status.
+
+    Args:
+        node: The node to describe.
+        stopped: Whether the node has stopped. It is then reported as having no leader and no reachable voters.
+        removed: Whether this peer was removed from the cluster. It is then reported as not ready.
+    """
     state = node.state
     leader = None if stopped else state.leader
     if stopped:
@@ -32,6 +39,7 @@ def replica_status(node: RaftNode, *, stopped: bool, removed: bool) -> ReplicaSt
         leader=leader,
         commit_index=state.library.commit_index,
         applied_index=state.library.applied_index,
+        # Queued entries have been accepted by the leader, but not yet appended to its log.
         last_index=state.journal.last_index + node.leader.queued_entries,
         last_term=last_term,
         quorum=_quorum(node, stopped=stopped),
@@ -68,7 +76,7 @@ def replica_metrics(node: RaftNode) -> ReplicaMetrics:
 
 
 def replication_lag(node: RaftNode) -> dict[str, int]:
-    """Return how many committed entries each other member has not acknowledged. Only a leader knows this."""
+    """Return how many committed entries each other member has not acknowledged, or {} if this peer does not lead."""
     state = node.state
     if not state.is_leader:
         return {}
@@ -83,7 +91,8 @@ def replication_lag(node: RaftNode) -> dict[str, int]:
 def is_refused_as_member(node: RaftNode, refused_by: Mapping[str, Refusal]) -> bool:
     """Return whether most of the other voters refuse this peer's connections on the grounds that it is not a member.
 
-    A voter with an older configuration does not count, because that voter may not know yet that this peer has joined.
+    A refusal is ignored if the voter's configuration is older than this peer's, because that voter might not know yet
+    that this peer has joined.
     """
     if not refused_by:
         return False

@@ -1,8 +1,8 @@
 """The local server of `raftchaos console`, which serves the web console and relays its API requests to the cluster.
 
-The server uses the command line's credentials. It therefore accepts connections only from the same user, and API
-requests only from a browser that has opened one of the server's single-use links. A *peer* is one of the raftchaos
-processes that form the cluster.
+The server relays requests with the credentials of the user who started it. It therefore accepts connections only from
+processes of that OS user, and API requests only from a browser that has opened one of the server's single-use links. A
+*peer* is one of the raftchaos processes that form the cluster.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class ConsoleServer:
         """The `HOST:PORT` at which the server listens."""
 
     def link(self) -> str:
-        """Return a new URL that opens the console in one browser."""
+        """Return a new single-use URL that opens the console and signs the browser in."""
         return f"http://{self.address}/#link={self._sessions.create_link()}"
 
     @asynccontextmanager
@@ -92,7 +92,9 @@ class ConsoleServer:
             await self._listener.close()
 
     async def _refresh_peers(self) -> None:
-        with suppress(RaftchaosError):  # The browser's own requests will report the error.
+        """Update the list of peers to which the API client can fail over."""
+        # If the cluster is unreachable, the browser's own requests will report that.
+        with suppress(RaftchaosError):
             await self._client.learn_peers()
 
     async def _refresh_peers_periodically(self) -> None:
@@ -113,7 +115,8 @@ class ConsoleServer:
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         await self._check_origin_and_user(request)
         link = (await parse_body(request, LinkBody)).link
-        await self._client.session()  # If no peer responds, fail before the link is used up.
+        # Contact the cluster first, so that the link is not used up if no peer responds.
+        await self._client.session()
         secret = self._sessions.redeem_link(link)
         if secret is None:
             raise Unauthenticated("this link has expired or was used", hint=_NEW_LINK_HINT)
@@ -129,14 +132,14 @@ class ConsoleServer:
         return web.Response(body=reply.body, status=reply.status, headers=headers)
 
     async def _halt(self, request: web.Request) -> web.StreamResponse:
-        """Send a halt (an emergency stop) to all peers in parallel, since the peer in use may be frozen."""
+        """Send a halt (an emergency stop) to all peers in parallel, because the current peer may be unresponsive."""
         await self._check_origin_and_user(request)
         self._check_session(request)
         body = await parse_body(request, HaltBody)
         return json_response(await self._client.halt(body.reason, body.id))
 
     async def _events(self, request: web.Request) -> web.StreamResponse:
-        """Relay the event stream. If a peer is lost, the stream resumes at another without the browser noticing."""
+        """Relay the cluster's event stream. If the current peer fails, the stream continues from another peer."""
         await self._check_origin_and_user(request)
         self._check_session(request)
         stream = asyncio.create_task(self._stream(request))
@@ -144,31 +147,33 @@ class ConsoleServer:
         return await stream
 
     async def _stream(self, request: web.Request) -> web.StreamResponse:
-        after = request.headers.get("Last-Event-ID") or request.query.get("after")
+        last_event_id = request.headers.get("Last-Event-ID") or request.query.get("after")
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store"})
-        async with aclosing(self._client.messages(task=request.query.get("task"), after=after)) as messages:
+        async with aclosing(self._client.messages(task=request.query.get("task"), after=last_event_id)) as messages:
             # Wait for a message before starting the response, so that an error can still set the HTTP status.
             first_message = await anext(messages)
             await response.prepare(request)
             await response.write(_encode_message(first_message))
-            # If the peers or the browser are gone, end the stream.
+            # End the stream if no peer is reachable or the browser has disconnected.
             with suppress(RaftchaosError, ConnectionError):
                 async for message in messages:
                     await response.write(_encode_message(message))
         return response
 
     async def _check_origin_and_user(self, request: web.Request) -> None:
-        """Raise Forbidden for pages of other sites and for other users of this machine."""
+        """Raise Forbidden if the request comes from a page of another site, or from another user of this machine."""
+        # The empty set allows no host names other than `localhost` and IP addresses.
         check_same_origin(request, frozenset())
         connection = request.transport
         if connection not in self._verified_connections:
-            client = request.get_extra_info("peername")
-            server = request.get_extra_info("sockname")
-            if connection is None or not await asyncio.to_thread(is_same_user, client, server):
+            client_address = request.get_extra_info("peername")
+            server_address = request.get_extra_info("sockname")
+            if connection is None or not await asyncio.to_thread(is_same_user, client_address, server_address):
                 message = "this console is only for the user who started it"
                 raise Forbidden(message, hint="run `raftchaos console` yourself")
             self._verified_connections.add(connection)
-        # At its connection limit, the listener closes unauthenticated connections first.
+        # When the listener reaches its connection limit, it closes unauthenticated connections first. Mark this one as
+        # authenticated, with an empty caller name.
         self._listener.mark_authenticated(request, "")
 
     def _check_session(self, request: web.Request) -> None:
@@ -177,4 +182,5 @@ class ConsoleServer:
 
 
 def _encode_message(message: ServerSentEvent) -> bytes:
+    """Encode a server-sent event. A message without an event type is a heartbeat."""
     return encode(message) if message.event else heartbeat(message.id)

@@ -19,14 +19,18 @@ LINK_LIFETIME_SECONDS: Final = 300.0
 _TCP_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
 """The kernel's tables of TCP connections, each with the prefix that the table puts before an IPv4 address."""
 _ESTABLISHED: Final = "01"
-"""The only TCP state in which the listed user is reliable. The kernel lists a closed connection as owned by root."""
+"""The code of the TCP state ESTABLISHED in those tables.
+
+Only in this state is the listed uid reliable. For example, the kernel lists a closed connection as owned by root.
+"""
 _UID_COLUMN: Final = 3  # The index of the uid among the columns that follow the state.
 
 
 class Sessions:
-    """The unused links, and the session secrets for which links have been exchanged.
+    """The unused links, and the session secrets that were issued in exchange for links.
 
-    The browser stores a secret for the page's origin only, so neither a page on another port nor a proxy receives it.
+    The browser makes a stored secret available only to the console's origin. The secret therefore does not reach a page
+    or a proxy that is served on another port.
     """
 
     def __init__(self, now: Callable[[], float]) -> None:
@@ -61,9 +65,9 @@ def _find_secret(text: str, candidates: list[str] | dict[str, float]) -> str | N
 
 
 def is_same_user(client: tuple[str, int], server: tuple[str, int]) -> bool:
-    """Return whether the client of a local IPv4 connection is a process of this user or of root.
+    """Return whether the client of a local IPv4 connection runs as root or as the same OS user as this process.
 
-    This keeps other users out, unless they connect through a proxy that this user runs.
+    Another user can still pass this check by connecting through a proxy that this process's user runs.
     """
     for table, prefix in _TCP_TABLES.items():
         row_key = f" {prefix}{_format_proc_address(*client)} {prefix}{_format_proc_address(*server)} {_ESTABLISHED} "

@@ -24,33 +24,36 @@ class _PendingRead(NamedTuple):
 
 
 class ReadIndex:
-    """The leader's rounds of confirmation, and the voters' answers to them."""
+    """Both sides of the protocol: the leader sends rounds of pings, and each voter answers with a pong."""
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
         self._pending: deque[_PendingRead] = deque()
         self._round = 0
         self._round_started_at = LONG_AGO
+        # The latest round that each voter has answered.
         self._answered_round: dict[str, int] = {}
 
     def confirm(self, callback: ReadCallback) -> None:
-        """Call back once a new round of pings has confirmed the leadership, or once the leadership is lost."""
+        """Call `callback` once a new round of pings has confirmed that this peer leads, or once it stops leading."""
         state = self._state
         if not state.is_leader:
             callback(None)
             return
-        # Until its no-op entry is committed, a new leader's commit index may be behind its predecessor's.
+        # A new leader begins its term with an empty (no-op) entry. Until that entry is committed, the leader's commit
+        # index may be lower than that of the previous leader.
         index = max(state.library.commit_index, state.no_op_index)
         self._pending.append(_PendingRead(self._round + 1, index, callback))
         state.owner.wake()
 
     def advance(self) -> None:
-        """Start a round if a read waits for one, and answer the reads that are confirmed."""
+        """Start a new round if a pending read needs one, and call the callbacks of all confirmed reads."""
         state = self._state
         if not self._pending:
             return
-        # The round is also repeated after each heartbeat interval, because a voter may have missed it. The voter may
-        # have been disconnected, recovering from a loss of data, or not yet a voter.
+        # While reads are pending, a new round also starts after each heartbeat interval, because a voter may have
+        # missed the last one. That voter may have been disconnected, recovering from a loss of data, or not yet a
+        # voter.
         if self._pending[-1].round > self._round or now() >= self._round_started_at + state.timeouts.heartbeat:
             self._round += 1
             self._round_started_at = now()
@@ -70,7 +73,10 @@ class ReadIndex:
         return self._state.is_majority(answering_voters | {self._state.name})
 
     def on_ping(self, leader: str, message: Message) -> None:
-        """Confirm that this peer knows of no later term. A peer that lost data cannot be sure, and stays silent."""
+        """Answer the leader's ping, which confirms that this peer knows of no later term.
+
+        A peer that is recovering from a loss of data does not answer, because it may have forgotten a later term.
+        """
         if not self._state.journal.recovering:
             self._state.send(leader, {"type": "pong", "round": message["round"]})
 

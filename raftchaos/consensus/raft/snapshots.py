@@ -1,7 +1,8 @@
-"""Raft snapshots: when the library PySyncObj takes one, what it holds, and how a received one is installed.
+"""Raft snapshots: when they are taken, what they contain, and how a follower installs one from its leader.
 
-The library writes, sends and receives snapshots through a *working file* that it never syncs. The *journal*, which
-stores the log, keeps the durable copy. A *tick* is one pass in which the library does its pending work.
+"The library" is the Raft implementation PySyncObj. It writes, sends and receives snapshots through a *working file*,
+which it never syncs to disk. The durable copy of the snapshot is kept by the *journal*, which also stores the log. A
+*tick* is one pass in which the library does its pending work.
 """
 
 from __future__ import annotations
@@ -26,10 +27,13 @@ RETRY_AFTER_FULL_DISK: Final = 10.0
 
 
 class Snapshots:
-    """Keeps the log short, and brings followers that lack compacted entries up to date."""
+    """Takes snapshots to keep the log short, and installs the snapshots that this peer receives from its leader."""
 
     def __init__(self, state: RaftState, working_file: Path, *, max_entries: int, max_bytes: int) -> None:
-        """Prepare the library's working file. A snapshot is due after `max_entries` or `max_bytes` of entries."""
+        """Prepare the library's working file.
+
+        A snapshot is due once the log has grown by `max_entries` entries or by `max_bytes` bytes since the last one.
+        """
         self._state = state
         self._working_file = working_file
         self._max_entries = max_entries
@@ -41,6 +45,7 @@ class Snapshots:
         self._loaded: Snapshot | None = None
 
         journal = state.journal
+        # The journal keeps this many entries in memory after a snapshot, for followers that lag slightly.
         journal.trailing_entries = min(journal.trailing_entries, max_entries // 2)
         working_file.unlink(missing_ok=True)
         if journal.snapshot is not None:
@@ -51,16 +56,16 @@ class Snapshots:
         journal = self._state.journal
         new_entry_count = self._state.library.applied_index - max(journal.snapshot_index, 1)
         has_grown_enough = new_entry_count >= self._max_entries or journal.bytes_since_snapshot >= self._max_bytes
-        # The library's snapshots begin with the last two applied entries.
+        # The library stores the last two applied entries in each snapshot, so at least two must be new.
         if has_grown_enough and new_entry_count >= 2 and now() >= self._retry_at:
             self._state.library.request_snapshot()
 
     def write(self, path: Path, previous_entry: LogEntry, last_entry: LogEntry) -> None:
-        """Serialize the state after `last_entry`. This is the library's `serializer`."""
+        """Write a snapshot of the state after `last_entry` to `path`. This is the library's `serializer` callback."""
         state = self._state
         started_at = now()
         try:
-            # The library's own list of members would include uncommitted changes.
+            # Take the members from the journal, because the library's list also reflects uncommitted changes.
             _, last_index, _ = last_entry
             configuration = state.journal.configuration_at(last_index)
             snapshot = Snapshot(previous_entry, last_entry, configuration, state.owner.snapshot())
@@ -73,7 +78,7 @@ class Snapshots:
         state.owner.wake()  # The library compacts the log in its next tick.
 
     def read(self, path: Path) -> tuple[LogEntry, LogEntry]:
-        """Parse a snapshot and return its last two entries. This is the library's `deserializer`."""
+        """Parse a snapshot and return the last two entries it covers. This is the library's `deserializer` callback."""
         try:
             self._loaded = Snapshot.decode(path.read_bytes())
         except ValueError as error:
@@ -85,7 +90,10 @@ class Snapshots:
         return self._loaded.previous_entry, self._loaded.last_entry
 
     def raise_swallowed_error(self) -> None:
-        """Raise the error of the last `write` or `read`. A full disk only postpones the next snapshot."""
+        """Raise the error that the last `write` or `read` stored, if there is one.
+
+        If the disk was full, nothing is raised, and the next snapshot is postponed instead.
+        """
         error = self._error
         self._error = None
         if isinstance(error, OSError) and error.errno in files.DISK_FULL_ERRNOS:
@@ -96,14 +104,14 @@ class Snapshots:
             raise error
 
     def receive_chunk(self, leader: str, message: Message) -> bool:
-        """Pass a chunk of the leader's snapshot to the library, and remove it from the message.
+        """Remove a chunk of the leader's snapshot from `message`, and pass the chunk to the library.
 
         Returns:
-            Whether the log now includes the snapshot's last entry.
+            Whether this peer's log now includes the snapshot's last entry.
 
         Raises:
             DataCorrupt: The snapshot is damaged, or the state machine cannot read it.
-            OSError: The library could not store it.
+            OSError: The library could not store the snapshot.
         """
         state = self._state
         chunk = message.pop("serialized")
@@ -139,6 +147,6 @@ class Snapshots:
 
 
 def _write_private(path: Path, data: bytes) -> None:
-    """Write a file that only its owner can read, without waiting for the disk."""
+    """Write a file that only its owner can read. The file is not synced to disk."""
     path.touch(mode=0o600)
     path.write_bytes(data)

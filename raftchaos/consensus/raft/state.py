@@ -1,8 +1,9 @@
-"""The state that the parts of a `RaftNode` share, and the node's interfaces to the outside.
+"""The state that the parts of a `RaftNode` share, and the node's interfaces to the network and to its owner.
 
-"The library" is the Raft implementation PySyncObj. A *tick* is one pass over all pending work. The *journal* holds the
-log, the snapshot and the vote. A *configuration* is the list of members as of some log entry. A peer is *recovering*
-while it catches up after a loss of data.
+A *peer* is one server of the cluster, and each peer runs one `RaftNode`. "The library" is the Raft implementation
+PySyncObj. A *tick* is one pass over all pending work. The *journal* holds the log, the snapshot and the vote. A
+*configuration* is the list of members as of some log entry. A peer is *recovering* while it catches up after a loss of
+data.
 """
 
 from __future__ import annotations
@@ -19,36 +20,36 @@ from raftchaos.consensus.storage.journal import MemoryJournal
 from raftchaos.core.ports.components import CommittedEntry
 
 LONG_AGO: Final = -math.inf
-"""A time before all others, for events that have not happened yet."""
+"""A timestamp earlier than any other. It is the initial value for the time at which something last happened."""
 
 
 class Network(Protocol):
     """Connections to other peers. Messages on a connection arrive in order, or the connection breaks."""
 
     def add_peer(self, name: str, address: str) -> None:
-        """Keep a connection to this peer from now on, or change its address."""
+        """Stay connected to the named peer from now on. If the peer is already known, update its address."""
 
     def remove_peer(self, name: str) -> None:
-        """Close the connection to this peer and stop accepting it as a member."""
+        """Close the connection to the named peer, and stop accepting it as a member."""
 
     def send(self, name: str, *messages: Message) -> bool:
         """Send messages in one write, and return False if that was not possible."""
 
 
 class RaftOwner(Protocol):
-    """The object that runs a `RaftNode` and holds the state machine. It is called on the event loop."""
+    """The object that runs a `RaftNode` and holds the state machine. Its methods are called on the event loop."""
 
     def wake(self) -> None:
-        """Schedule a tick. Several calls result in one tick."""
+        """Schedule a tick. Several calls before the tick runs result in a single tick."""
 
     def apply(self, entry: CommittedEntry) -> None:
-        """Apply a committed command. Commands arrive in order, once each since the last `restore`."""
+        """Apply a committed command. Commands arrive in log order, and none is repeated between calls to `restore`."""
 
     def snapshot(self) -> bytes:
         """Return the state after the last applied entry."""
 
     def restore(self, state: bytes) -> None:
-        """Replace the state with the leader's. Raise ValueError if it is invalid."""
+        """Replace the state with one from the leader's snapshot. Raise ValueError if `state` is invalid."""
 
     def on_status_change(self) -> None:
         """Handle a change of the role, the term, the leader, a connection or the members."""
@@ -79,12 +80,13 @@ class RaftState:
     library: PySyncObjRaft = field(init=False)
     role: Role = Role.FOLLOWER
     leader: str | None = None
-    """The leader of the current term, while this peer is connected to it."""
+    """The name of the current leader, or None if no leader is known or the connection to it has broken."""
     leader_disconnects: int = 0
     """The number of times that the connection to a leader has broken."""
     no_op_index: int = 0
     """The index of the empty entry with which this peer began its latest term as the leader."""
     connected: set[str] = field(default_factory=set)
+    """The names of the peers to which this peer has a connection."""
     recovering_peers: set[str] = field(default_factory=set)
     """Connected peers that have reported that they are recovering from a loss of data."""
     newest_committed_configuration: int = 0
@@ -92,12 +94,12 @@ class RaftState:
 
     @property
     def term(self) -> int:
-        """The current term, which is always on disk."""
+        """The current term. It is written to disk before it takes effect."""
         return self.journal.term
 
     @property
     def route_to_leader(self) -> tuple[str | None, int, int]:
-        """The leader, its term and a disconnect count. When any of these changes, requests in flight may be lost."""
+        """The leader, the term and `leader_disconnects`. If any of them changes, pending requests may be lost."""
         return self.leader, self.term, self.leader_disconnects
 
     @property
@@ -112,12 +114,12 @@ class RaftState:
 
     @property
     def is_voter(self) -> bool:
-        """Whether this peer votes according to its own log."""
+        """Whether this peer is a voter, according to its own log."""
         return self.name in self.configuration.voters
 
     @property
     def is_only_voter(self) -> bool:
-        """Whether this peer is a majority by itself according to its own log."""
+        """Whether this peer is the only voter, according to its own log."""
         return self.is_voter and len(self.configuration.voters) == 1
 
     @property
@@ -152,13 +154,13 @@ class RaftState:
         return names
 
     def set_leader(self, leader: str | None) -> None:
-        """Record the leader and notify the owner if it has changed."""
+        """Record the leader. If the leader has changed, notify the owner."""
         if leader != self.leader:
             self.leader = leader
             self.owner.on_status_change()
 
     def send(self, recipient: str, message: Message) -> bool:
-        """Send a message with the current term, which some of PySyncObj's messages lack."""
+        """Add the current term to a message and send it. Some of the library's messages do not include the term."""
         message["term"] = self.journal.term
         return self.network.send(recipient, message)
 

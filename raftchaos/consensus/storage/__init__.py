@@ -2,8 +2,10 @@
 
 - `log` is a write-ahead log of the entries after the snapshot (module `wal`).
 - `snapshot` is the state after some committed entry (module `snapshot`).
-- `vote` holds the term, the vote, and the evidence that the folder is not a restored copy (module `hard_state`).
-- `synced-N` is an empty file whose name reveals whether the log has been rolled back (module `sequence_marker`).
+- `vote` holds the term and the vote. It also records its own inode number and creation time, so that a copy restored
+  from a backup can be detected (module `hard_state`).
+- `synced-N` is an empty file, where N is the sequence number of the last synced write to the log. If the log ends
+  before write N, it has been replaced by an older copy (module `sequence_marker`).
 - `snapshot.pysyncobj` is the working copy of the snapshot for the Raft library PySyncObj. It is never synced, and is
   replaced at each start.
 

@@ -1,5 +1,7 @@
-"""Creating and opening the *journal* of a Raft replica: the files that hold its log, its snapshot, and its term and
-vote.
+"""Creating and opening the journal of a Raft replica.
+
+The *journal* is the set of files that hold the replica's log, snapshot, term and vote. Each *peer* (one server of the
+cluster) has one replica.
 """
 
 from __future__ import annotations
@@ -17,10 +19,11 @@ from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.files import corruption_error, sync_directory, write_synced
 
 _LOWEST_SNAPSHOT_INDEX: Final = 3
-"""The lowest index of an initial snapshot.
+"""The lowest index of the snapshot with which a new cluster can begin.
 
-A snapshot holds the entry at its index and the one before. Neither may be entry 1, which all logs share: a joining
-peer's log would match at that entry, and the peer would never be sent the snapshot.
+A snapshot holds the entry at its index and the entry before that. Both must come after entry 1, which is identical in
+all logs. Otherwise the leader would find that a joining peer's log matches its own at entry 1, and would never send
+that peer the snapshot.
 """
 
 
@@ -30,7 +33,7 @@ def raft_directory(data_dir: Path) -> Path:
 
 
 def exists(data_dir: Path) -> bool:
-    """Return whether the data directory has belonged to a replica, even if some of its files are missing now."""
+    """Return whether a replica was created in the data directory, even if some of its files are now missing."""
     return raft_directory(data_dir).exists()
 
 
@@ -42,14 +45,17 @@ def create_founder(data_dir: Path, *, cluster_id: str, name: str, address: str) 
 
 
 def create_joiner(data_dir: Path, *, cluster_id: str, name: str, peers: Mapping[str, str]) -> None:
-    """Create the files of a peer that will get the log from one of `peers`. Raises the errors of `create_files`."""
+    """Create the files of a peer that will join an existing cluster. Raises the errors of `create_files`.
+
+    `peers` maps the names of that cluster's voters to their addresses. One of them will send the log.
+    """
     create_files(data_dir, cluster_id=cluster_id, name=name, entries=[FIRST_ENTRY], initial_peers=peers)
 
 
 def create_from_state(data_dir: Path, *, cluster_id: str, name: str, address: str, state: bytes, index: int) -> None:
     """Create the files of the only voter of a new cluster that begins with a saved state.
 
-    `index` is the last entry that the state includes. Raises the errors of `create_files`.
+    `index` is the index of the last log entry that was applied to `state`. Raises the errors of `create_files`.
     """
     index = max(index, _LOWEST_SNAPSHOT_INDEX)
     snapshot = Snapshot(
@@ -70,11 +76,11 @@ def create_files(
     initial_peers: Mapping[str, str] | None = None,
     snapshot: Snapshot | None = None,
 ) -> None:
-    """Create all files of a replica in one step, so that an interrupted start leaves nothing that looks damaged.
+    """Create all files of a replica atomically, so that an interruption cannot leave an incomplete journal.
 
     Raises:
         Conflict: The data directory already holds a replica.
-        MachineUnusable: The files cannot be written.
+        HostEnvironmentError: The files cannot be written.
     """
     directory = raft_directory(data_dir)
     if directory.exists():
@@ -102,11 +108,11 @@ def create_files(
 
 
 def open_journal(data_dir: Path, *, cluster_id: str | None, name: str) -> DurableJournal:
-    """Open the journal of a data directory. A `cluster_id` of None accepts any cluster.
+    """Open the journal of a data directory. If `cluster_id` is None, the journal may belong to any cluster.
 
     Raises:
         DataCorrupt: A file is damaged or missing. The error names it.
-        MachineUnusable: A file cannot be accessed or has another format version.
+        HostEnvironmentError: A file cannot be accessed or has an unsupported format version.
     """
     directory = raft_directory(data_dir)
     if not directory.is_dir():

@@ -18,11 +18,11 @@ from raftchaos.errors import HostEnvironmentError, Refused
 
 @dataclass(frozen=True, slots=True)
 class LogSummary:
-    """The facts that an operator needs to choose the peer to continue from."""
+    """A summary of a peer's log, which helps an operator choose the peer from which to start the new cluster."""
 
     cluster_id: str
     members: dict[str, str]
-    """The name and Raft address of every voter and observer in the peer's newest configuration."""
+    """The name and Raft address of every voter and observer, as of the end of the peer's log."""
     last_term: int
     """The term of the last entry. The most complete log has the highest term, with ties broken by index."""
     last_index: int
@@ -35,7 +35,7 @@ def summarize_log(data_dir: Path, *, name: str) -> LogSummary:
 
     Raises:
         DataCorrupt: A file is damaged.
-        MachineUnusable: A file cannot be accessed.
+        HostEnvironmentError: A file cannot be accessed.
         Refused: The peer is not a member according to its own log.
     """
     with _member_journal(data_dir, name) as journal:
@@ -45,16 +45,17 @@ def summarize_log(data_dir: Path, *, name: str) -> LogSummary:
 
 
 def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
-    """Make a stopped peer the only member of the new cluster `cluster_id`, with everything that its log holds.
+    """Make a stopped peer the only member of the new cluster `cluster_id`, keeping all entries of its log.
 
-    Uncommitted entries are included, because another peer may have acknowledged them. The operation can be repeated
-    after an interruption. Raises the errors of `summarize_log`.
+    Even entries that this peer does not know to be committed are kept, because another peer may have reported them to a
+    client as committed. The operation can be repeated after an interruption. Raises the errors of `summarize_log`.
     """
     with _member_journal(data_dir, name) as journal:
         configuration = journal.configuration
         changes = [configuration.removal_of(member) for member in sorted(configuration.members) if member != name]
         if name in configuration.observers:
             changes.insert(0, MemberChange(VOTER_CHANGE, "add", name, configuration.observers[name]))
+        # Start a new term in which this peer has voted for itself.
         journal.setCurrentTerm(journal.term + 1, name)
         for change in changes:
             journal.add(change.encode(), journal.last_index + 1, journal.term)
@@ -68,6 +69,10 @@ def force_new_cluster(data_dir: Path, *, name: str, cluster_id: str) -> None:
 
 @contextlib.contextmanager
 def _member_journal(data_dir: Path, name: str) -> Iterator[DurableJournal]:
+    """Open a peer's journal, and raise Refused unless the peer is a member according to its own log.
+
+    On exit, any changes that have not been synced are discarded.
+    """
     journal = bootstrap.open_journal(data_dir, cluster_id=None, name=name)
     try:
         if name not in journal.configuration:

@@ -1,7 +1,7 @@
-"""The file `vote`: Raft's term and vote, and the evidence that the folder has not been restored from a backup.
+"""The file `vote`, which stores a peer's Raft term and vote, and detects when it has been restored from a backup.
 
-The file has two *slots* of one disk sector each, and every write overwrites the older slot in place. A voter can
-therefore vote even when its disk is full, and an interrupted write leaves the previous state intact.
+The file has two *slots* of one disk sector each, and every write overwrites the older slot in place. Such a write needs
+no new disk space, so a peer can vote even when its disk is full. An interrupted write leaves the other slot intact.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from raftchaos.records.formats import RAFT_VOTE
 from raftchaos.records.record import Record, pack, unpack
 
 SLOT_SIZE: Final = 512
-"""One sector, which a disk writes completely or not at all."""
+"""The size of a slot in bytes. This is one sector, which a disk writes completely or not at all."""
 SLOT_DISTANCE: Final = 4096
 """The distance between the slots in bytes.
 
@@ -43,9 +43,12 @@ class HardState(Record, frozen=True):
     term: int = 0
     voted_for: str | None = None
     recovering: bool = False
-    """Whether the files may lack votes or entries that this peer has acknowledged. The flag survives restarts."""
+    """Whether the peer may have lost votes it cast or log entries it acknowledged. The flag survives restarts."""
     file_id: str = ""
-    """The `file_identity` of the file that this state was written to. In a copy of the file, the two differ."""
+    """The `file_identity` of the file that this state was written to.
+
+    A copy of the file has a different identity, which no longer matches this field.
+    """
 
     def encode(self) -> bytes:
         """Return the content of a slot."""
@@ -66,7 +69,7 @@ class HardState(Record, frozen=True):
 
 
 def file_identity(descriptor: int) -> str:
-    """Return the inode number and birth time of an open file. Every copy of the file differs in at least one."""
+    """Return a string made of an open file's inode number and birth time. A copy of the file yields another string."""
     birth_ns = 0
     statx_buffer = ctypes.create_string_buffer(_STATX_SIZE)
     statx = getattr(ctypes.CDLL(None), "statx", None)
@@ -79,7 +82,7 @@ def file_identity(descriptor: int) -> str:
 
 
 class HardStateFile:
-    """The open `vote` file. Every change is on disk when its method returns, or the method raises OSError."""
+    """The open `vote` file. A method that changes it syncs the change to disk before returning, or raises OSError."""
 
     def __init__(self, path: Path) -> None:
         """Read the file without changing it.
@@ -128,17 +131,20 @@ class HardStateFile:
         return newest
 
     def detect_restore(self, *, log_is_older: bool) -> None:
-        """Mark the peer as recovering if this file is a copy or the log was rolled back. Call this at each start.
+        """Mark the peer as recovering if this file is a copy or if the log was rolled back. Call this at each start.
 
-        A damaged slot gets repaired along the way: this call writes one slot, and the end of the recovery writes the
-        other.
+        A damaged slot needs no separate repair, because both slots get overwritten: one by this call, and the other by
+        the `update` that ends the recovery.
+
+        Args:
+            log_is_older: Whether the Raft log has been rolled back to an older version.
         """
         file_id = file_identity(self._descriptor)
         is_copy = self.state.file_id != file_id
         self.update(recovering=self.state.recovering or is_copy or log_is_older, file_id=file_id)
 
     def update(self, **changes: Any) -> None:
-        """Change fields of the state in place."""
+        """Change the given fields of the state, and write the result to the older slot."""
         state = replace(self.state, **changes, write_count=self.state.write_count + 1)
         offset = SLOT_DISTANCE * (state.write_count % 2)
         if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:

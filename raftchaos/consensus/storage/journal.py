@@ -14,36 +14,41 @@ from raftchaos.consensus.entries import MEMBER_CHANGES, NO_MEMBERS, Configuratio
 from raftchaos.consensus.storage.snapshot import Snapshot
 
 TRAILING_ENTRIES = 1_000
-"""The number of entries that stay in memory after a compaction, so that a slightly lagging follower needs no snapshot.
+"""The maximum number of entries that stay in memory although a snapshot covers them.
+
+With these entries, a slightly lagging follower can catch up without being sent the snapshot.
 """
 TRAILING_BYTES = 4 * 1024 * 1024
-"""The largest total size of the entries that stay in memory after a compaction."""
+"""The maximum total size of the entries that stay in memory although a snapshot covers them."""
 
 
 class MemoryJournal(Journal):
-    """A journal that keeps everything in memory. `wal.DurableJournal` adds the files.
+    """A journal that keeps everything in memory. The subclass `wal.DurableJournal` also stores it on disk.
 
-    The methods with camel-case names are those that PySyncObj calls. They take *positions*, which are offsets into the
-    in-memory list `entries`. An *index*, in contrast, is the Raft log index, which is the same on every peer.
+    The docstrings that mention durability describe what that subclass guarantees. This class writes nothing to disk.
+
+    The methods with camel-case names are those that PySyncObj calls. They identify entries by *position*, which is an
+    offset into the in-memory list `entries`. An *index*, in contrast, is the Raft log index, which is the same on every
+    peer.
     """
 
     def __init__(self, entries: Sequence[LogEntry], snapshot: Snapshot | None = None) -> None:
         """Begin with the given entries, which follow the snapshot if there is one."""
         self.entries: list[LogEntry] = []
-        """The log without gaps. It is empty only while PySyncObj installs a snapshot."""
+        """The log entries in memory, without gaps. The list is empty only while PySyncObj is installing a snapshot."""
         self.snapshot = snapshot
         self.term = 0
         self.voted_for: str | None = None
         self.commit_index = 1
         """The highest index known to be committed. After a restart it may be lower than it was."""
         self.recovering = False
-        """Whether the journal may lack votes or entries that were acknowledged; see `raft.data_loss_recovery`."""
+        """Whether this peer may have lost votes it cast or entries it acknowledged; see `raft.data_loss_recovery`."""
         self.initial_peers: dict[str, str] = {}
-        """The names and addresses that a joining peer contacts until its log names the members."""
+        """The names and addresses of the peers to contact when joining, until the log lists the members."""
         self.trailing_entries = TRAILING_ENTRIES
         self.bytes_since_snapshot = 0
         self.configurations = [NO_MEMBERS]
-        """The configuration as of the snapshot, followed by one for each later change."""
+        """The configuration as of the snapshot, followed by the configuration after each later membership change."""
         if snapshot is not None:
             self.entries = [snapshot.previous_entry, snapshot.last_entry]
             self.configurations = [snapshot.configuration]
@@ -51,7 +56,7 @@ class MemoryJournal(Journal):
         for entry in entries:
             self._append(entry)
         self.stable_index = self.last_index
-        """Entries up to this index survive a power cut. No later entry may be acknowledged."""
+        """The highest index that is safely on disk. This peer must not acknowledge later entries to the leader."""
 
     @property
     def first_index(self) -> int:
@@ -67,7 +72,7 @@ class MemoryJournal(Journal):
 
     @property
     def last_position(self) -> tuple[int, int]:
-        """The term and index of the newest entry. Comparing these pairs shows which log is more up to date."""
+        """The term and Raft log index of the newest entry. Of two logs, the more up-to-date has the greater pair."""
         _, index, term = self.entries[-1]
         return term, index
 
@@ -106,14 +111,15 @@ class MemoryJournal(Journal):
     def contains(self, index: int, term: int) -> bool:
         """Return whether the log has the entry with this index and term.
 
-        An entry that was compacted counts as present: it was committed, so it matches the log of every leader.
+        An entry before `first_index` counts as present. Such an entry is covered by the snapshot and is therefore
+        committed, so every leader has the same entry.
         """
         if index < self.first_index:
             return True
         return index <= self.last_index and self.term_at(index) == term
 
     def size_after(self, index: int) -> int:
-        """Return the total size in bytes of the payloads after an entry."""
+        """Return the total payload size, in bytes, of the entries after `index`."""
         position = max(0, index + 1 - self.first_index)
         return sum(len(payload) for payload, _, _ in self.entries[position:])
 
@@ -131,15 +137,15 @@ class MemoryJournal(Journal):
         self.recovering = recovering
 
     def flush(self) -> None:
-        """Start making all changes durable. `stable_index` advances when they are."""
+        """Start making all changes durable. `stable_index` advances once the write has finished."""
         self.stable_index = self.last_index
 
     def sync(self) -> None:
-        """Make all changes durable before returning. No `flush` may be in progress."""
+        """Make all changes durable before returning. This must not be called while a `flush` is in progress."""
         self.stable_index = self.last_index
 
     def close(self, *, discard_changes: bool = False) -> None:
-        """Store the remaining changes, unless they are to be discarded, and release the files."""
+        """Store the remaining changes unless `discard_changes` is set, and close any files."""
 
     def _append(self, entry: LogEntry) -> None:
         payload, index, _ = entry
@@ -191,7 +197,7 @@ class MemoryJournal(Journal):
         return self.voted_for
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:
-        """Record the commit index. It need not be durable, because the next leader repeats it."""
+        """Record the commit index. It need not be durable, because the leader sends it again after a restart."""
         self.commit_index = raftCommitIndex
 
     def getRaftCommitIndex(self) -> int:

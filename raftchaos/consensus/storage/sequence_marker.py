@@ -3,8 +3,9 @@
 The log is written in numbered *batches*. The marker is an empty file whose name holds the sequence number of the last
 synced batch.
 
-Copying a backup over the data directory replaces the content of every file, but does not undo a rename. The newer
-marker then remains beside the backup's marker, and shows that the log has been rolled back.
+Copying a backup over the data directory overwrites only the files that have the same names. The marker has been renamed
+since the backup was made, so it remains beside the backup's older marker. Its sequence number is higher than that of
+the restored log, which shows that the log has been rolled back.
 """
 
 from __future__ import annotations
@@ -20,7 +21,10 @@ _PREFIX: Final = "synced-"
 
 
 class SequenceMarker:
-    """The marker of one log. It is renamed only after a sync, so it is never ahead of an intact log."""
+    """The marker file of one log.
+
+    It is renamed only after a batch is synced, so its number exceeds the log's only if the log has lost data.
+    """
 
     def __init__(self, directory: Path) -> None:
         """Read the markers in the folder without changing them."""
@@ -40,7 +44,7 @@ class SequenceMarker:
     def move_to(self, sequence: int) -> None:
         """Replace all markers with one for the batch `sequence`.
 
-        A failure is not raised, because the log is safe without a marker. Only the first failure is logged.
+        Errors are not raised, because the log itself does not depend on the marker. Only the first error is logged.
         """
         path = self._path(sequence)
         try:

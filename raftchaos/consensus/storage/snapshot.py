@@ -12,13 +12,13 @@ class Snapshot(Record, frozen=True):
     """The replicated state after a committed entry."""
 
     previous_entry: LogEntry
-    """The entry before `last_entry`. The Raft library PySyncObj needs both, and begins its log with them."""
+    """The entry before `last_entry`. The Raft library PySyncObj needs both entries to start a log from a snapshot."""
     last_entry: LogEntry
     """The last entry that the state includes."""
     configuration: Configuration
-    """The members as of `last_entry`."""
+    """The members of the cluster as of `last_entry`."""
     state: bytes
-    """The state machine's own serialization; `core.fsm.snapshot` defines its format."""
+    """The serialized state of the state machine, in the format that `core.fsm.snapshot` defines."""
 
     @property
     def index(self) -> int:

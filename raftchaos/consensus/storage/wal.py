@@ -8,7 +8,8 @@ A *checkpoint* stores a new snapshot and replaces the log with the entries after
 under temporary names and then renamed, so a crash at any moment leaves every acknowledged entry on disk.
 
 The methods with camel-case names are called by the Raft library PySyncObj. A log entry is the tuple (payload, index,
-term).
+term). The *hard state* is the current term, the vote, and the flag `recovering`, which says that the peer may have lost
+data. It is stored in the separate file `vote`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from raftchaos.records.record import Record, pack, unpack
 logger = logging.getLogger(__name__)
 
 RunInThread = Callable[[Callable[[], None], Callable[[], None]], None]
-"""Runs the first function in a thread and, if it raised nothing, the second one on the event loop."""
+"""A callable that runs its first argument in a thread and, if that succeeds, its second argument on the event loop."""
 
 
 def run_inline(work: Callable[[], None], on_success: Callable[[], None]) -> None:
@@ -49,16 +50,18 @@ class LogHeader(Record, frozen=True):
 
     cluster_id: str
     name: str
+    """The name of the peer that owns the log."""
     initial_peers: dict[str, str]
+    """The names and addresses of the peers that a joining peer contacts until it learns the members from its log."""
     snapshot_index: int
     """The entries in the file follow this index."""
 
 
 class Batch(Record, frozen=True):
-    """The changes that one sync made durable."""
+    """The changes that are written and synced together."""
 
     sequence: int
-    """A number that grows with every batch of this peer, also across checkpoints."""
+    """A number that increases with every batch that this peer writes. A checkpoint does not reset it."""
     commit_index: int
     entries: list[LogEntry]
     """New entries. Any existing entries at or after the first new entry's index are replaced."""
@@ -73,6 +76,7 @@ class _LogContent(NamedTuple):
     header: LogHeader
     merged_batches: Batch
     valid_bytes: int
+    """The length of the file up to the end of its last complete record."""
 
 
 def _read_log(path: Path) -> _LogContent:
@@ -128,9 +132,9 @@ class _Checkpoint:
     snapshot: Snapshot | None
     log_content: bytes
     required: bool
-    """Whether the checkpoint is needed because the old log cannot be continued.
+    """Whether the checkpoint must succeed, because new entries cannot be appended to the old log file.
 
-    If it is not, a full disk only postpones the checkpoint.
+    If the disk is full, a required checkpoint raises an error, whereas an optional one is postponed.
     """
 
 
@@ -142,7 +146,7 @@ class PendingWrite:
     batch_record: bytes
     checkpoint: _Checkpoint | None
     last_index: int
-    """The index up to which the log is on disk after this write. A truncation in the meantime lowers it."""
+    """The index up to which the log will be on disk after this write. Deleting entries meanwhile lowers it."""
     complete: bool = False
 
 
@@ -153,7 +157,7 @@ class DurableJournal(MemoryJournal):
     """
 
     def __init__(self, directory: Path, *, cluster_id: str | None, name: str) -> None:
-        """Load the files. Nothing is changed unless all of them pass their checks.
+        """Load the files. No file is modified until all of them have been validated.
 
         Args:
             directory: The folder that `bootstrap` created.
@@ -162,7 +166,7 @@ class DurableJournal(MemoryJournal):
 
         Raises:
             DataCorrupt: A file is damaged, missing, or belongs to another peer. The error names the file.
-            UnsupportedFormat: A file has another format version.
+            UnsupportedFormat: A file has an unsupported format version.
         """
         self.path = directory / "log"
         self.snapshot_path = directory / "snapshot"
@@ -205,9 +209,10 @@ class DurableJournal(MemoryJournal):
             )
 
     def _entries_after(self, snapshot: Snapshot | None, entries: list[LogEntry]) -> list[LogEntry] | None:
-        """Return the entries that follow the snapshot, or None if the log does not lead up to it.
+        """Return the entries that follow the snapshot, or None if the log does not contain the snapshot's last entry.
 
-        The log is older than the snapshot if the peer stopped between the two renames of a checkpoint.
+        The log is older than the snapshot if the peer stopped during a checkpoint, after renaming the snapshot file but
+        before renaming the log file.
         """
         # This is the number of entries at the start of the log that the snapshot already includes.
         covered_count = (0 if snapshot is None else snapshot.index) - self.header.snapshot_index
@@ -223,6 +228,7 @@ class DurableJournal(MemoryJournal):
         return entries[covered_count:] if last_covered_term == snapshot.term else None
 
     def _resume(self, valid_bytes: int) -> None:
+        """Load the term and vote, open the log for appending, and detect files that were restored from a backup."""
         self.term = self._hard_state.state.term
         self.voted_for = self._hard_state.state.voted_for
         if self.term < self.term_at(self.last_index):
@@ -234,9 +240,10 @@ class DurableJournal(MemoryJournal):
         if torn_bytes:
             logger.warning("%s: truncated an incomplete last record of %d bytes", self.path, torn_bytes)
             os.ftruncate(self._descriptor, valid_bytes)
-        # A killed process may have left changes that are still only in the page cache.
+        # If the previous process was killed, its last writes may still be only in the page cache, so sync them.
         os.fdatasync(self._descriptor)
         files.sync_directory(self.path.parent)
+        # The marker file holds the number of the last synced batch. A log that ends earlier has been rolled back.
         self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
         self._marker.move_to(self._sequence)
         self.recovering = self._hard_state.state.recovering
@@ -249,7 +256,10 @@ class DurableJournal(MemoryJournal):
         self._unwritten.append(self.entries[-1])
 
     def deleteEntriesFrom(self, entryFrom: int) -> None:
-        """Delete the entry at this position and all later ones. On disk, the entries added next replace them."""
+        """Delete the entry at this offset in `self.entries`, and all later entries.
+
+        The deleted entries remain in the file until a later batch replaces them.
+        """
         super().deleteEntriesFrom(entryFrom)
         self._unwritten = [
             (payload, index, term) for payload, index, term in self._unwritten if index <= self.last_index
@@ -258,7 +268,10 @@ class DurableJournal(MemoryJournal):
             self.pending_write.last_index = min(self.pending_write.last_index, self.last_index)
 
     def clear(self) -> None:
-        """Delete all entries. They stay on disk until the checkpoint of the leader's snapshot is complete."""
+        """Delete all entries, because a snapshot from the leader replaces them.
+
+        They stay on disk until the checkpoint that stores this snapshot is complete.
+        """
         super().clear()
         self._checkpoint_required = True
         if self.pending_write is not None:
@@ -270,21 +283,27 @@ class DurableJournal(MemoryJournal):
         self._checkpoint_due = True
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:
-        """Sync term and vote before returning, so that no message can depend on a term that a crash would undo."""
+        """Store the term and the vote, and sync them to disk before returning.
+
+        This ensures that the peer never sends a message based on a term that it could forget in a crash.
+        """
         self._hard_state.update(term=term, voted_for=votedForNodeId)
         super().setCurrentTerm(term, votedForNodeId)
 
     def set_recovering(self, recovering: bool) -> None:
-        """Sync the flag before returning."""
+        """Store whether this peer is recovering from a loss of data, and sync the flag to disk before returning."""
         self._hard_state.update(recovering=recovering)
         super().set_recovering(recovering)
 
     def onOneSecondTimer(self) -> None:
-        """Store the commit index periodically, so that a restarted peer can show its state before it finds a leader."""
+        """Make the next `flush` store the commit index, if the index has changed.
+
+        With a recent commit index, a restarted peer can rebuild and show its state before it finds a leader.
+        """
         self._commit_index_due = self.commit_index != self._written_commit_index
 
     def move_to_cluster(self, cluster_id: str) -> None:
-        """Make this the journal of another cluster. The next `flush` replaces the log in one step."""
+        """Assign this journal to another cluster. The next `flush` replaces the log file atomically."""
         self.header = replace(self.header, cluster_id=cluster_id, initial_peers={})
         self._checkpoint_required = True
 
@@ -296,14 +315,14 @@ class DurableJournal(MemoryJournal):
             self._write_batch(self.run_in_thread)
 
     def sync(self) -> None:
-        """Write and sync all changes in the calling thread. No batch may be in progress."""
+        """Write and sync all changes in the calling thread. This must not be called while a batch is being written."""
         assert self.pending_write is None
         if self._has_changes():
             self._write_batch(run_inline)
 
     @property
     def is_writing(self) -> bool:
-        """Whether a batch is in progress."""
+        """Whether a batch is being written."""
         return self.pending_write is not None
 
     def _has_changes(self) -> bool:
@@ -328,7 +347,7 @@ class DurableJournal(MemoryJournal):
         run(lambda: self._write(write), self._finish_write)
 
     def _write(self, write: PendingWrite) -> None:
-        """Write and sync a batch. This runs in the writer thread, which owns the file descriptor until it returns."""
+        """Write and sync a batch. This runs in the writer thread, and no other thread may use the file meanwhile."""
         if write.checkpoint is not None and self._stage(write.checkpoint):
             self._switch_files(write.checkpoint)
         else:
@@ -338,7 +357,7 @@ class DurableJournal(MemoryJournal):
         write.complete = True
 
     def _stage(self, checkpoint: _Checkpoint) -> bool:
-        """Write the files of a checkpoint under temporary names. Return False if it has to be postponed."""
+        """Write a checkpoint's files under temporary names. Return False if a full disk postpones the checkpoint."""
         try:
             if checkpoint.snapshot is not None:
                 files.write_synced(_staged(self.snapshot_path), checkpoint.snapshot.encode())
@@ -369,16 +388,18 @@ class DurableJournal(MemoryJournal):
         self.pending_write = None
 
     def close(self, *, discard_changes: bool = False) -> None:
-        """Sync the remaining changes and release the files. The writing thread must have ended.
+        """Sync the remaining changes and close the files. The writer thread must have ended.
 
         Args:
-            discard_changes: Write nothing, because the replica has failed and its memory cannot be trusted.
+            discard_changes: Write nothing. Use this after a failure, when the state in memory cannot be trusted.
         """
         try:
             if self.pending_write is not None and self.pending_write.complete:
                 self._finish_write()
-            # After a failed write the end of the file is unknown, so nothing may be appended.
+            # If a write is still pending here, it has failed. The file may then end with a partial record, so nothing
+            # must be appended.
             if self._descriptor >= 0 and self.pending_write is None and not discard_changes:
+                # Include the latest commit index in the final batch.
                 self.onOneSecondTimer()
                 self.sync()
         finally:
@@ -389,4 +410,5 @@ class DurableJournal(MemoryJournal):
 
 
 def _staged(path: Path) -> Path:
+    """Return the temporary name under which a checkpoint writes the file `path`."""
     return path.with_name(path.name + ".new")

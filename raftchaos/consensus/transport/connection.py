@@ -16,7 +16,10 @@ from raftchaos.records import wire
 
 KEEPALIVE: Final = wire.frame(b"")
 MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES
-"""A connection is closed if more than this many bytes wait to be sent. The limit must exceed the size of a snapshot."""
+"""A connection is closed if more bytes than this are waiting to be sent.
+
+The limit must exceed the size of a Raft snapshot, so that sending one does not close the connection.
+"""
 
 
 class ConnectionOwner(Protocol):
@@ -48,6 +51,7 @@ class Connection(asyncio.Protocol):
         self.is_outgoing = peer is not None
         self.is_identified = False
         self.peer_incarnation = 0
+        """The other side's start counter, which increases with each restart. The owner sets it during the handshake."""
         self.socket_address: object = None
         self.certificate: Mapping[str, Any] | None = None
         """The other side's certificate, as verified by TLS."""
@@ -62,10 +66,10 @@ class Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._frames = wire.FrameDecoder(MAX_HELLO_BYTES)
 
-    # asyncio's interface
+    # Methods that asyncio calls
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Take over an established transport."""
+        """Store the transport, disable Nagle's algorithm, and notify the owner."""
         self._transport = transport  # type: ignore[assignment]  # uvloop's class does not derive from asyncio's.
         self.socket_address = transport.get_extra_info("peername")
         self.certificate = transport.get_extra_info("peercert")
@@ -75,7 +79,7 @@ class Connection(asyncio.Protocol):
         self._owner.on_opened(self)
 
     def data_received(self, data: bytes) -> None:
-        """Pass on every complete frame except keepalives."""
+        """Pass every complete frame to the owner, except for keepalives."""
         if self.is_closing:
             return
         self.received_at = self._loop.time()
@@ -103,11 +107,11 @@ class Connection(asyncio.Protocol):
         self.closed.set()
         self._owner.on_closed(self, error)
 
-    # The owner's interface
+    # Methods and properties for the owner
 
     @property
     def was_established(self) -> bool:
-        """Whether TCP and TLS have connected."""
+        """Whether the TCP connection, including its TLS handshake if TLS is used, was ever established."""
         return self._transport is not None
 
     @property
@@ -140,7 +144,7 @@ class Connection(asyncio.Protocol):
             self._transport.write(frames)
 
     def close(self) -> None:
-        """Close the connection after sending what was written."""
+        """Close the connection once all buffered data has been sent."""
         if self._transport is not None:
             self._transport.close()
 
@@ -153,7 +157,7 @@ class Connection(asyncio.Protocol):
         """End a connection attempt, whether or not it has connected.
 
         If an attempt is canceled at the moment it connects, uvloop closes the socket without calling `connection_lost`.
-        This method then makes the call, because the peer would otherwise count as connected forever.
+        The owner would then consider the peer connected forever, so this method calls `connection_lost` itself.
         """
         self.abort()
         if not self.closed.is_set():

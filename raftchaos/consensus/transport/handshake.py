@@ -24,19 +24,21 @@ PROTOCOL: Final = 2
 """The version of the messages (`messages.SCHEMA`) and log entries. Peers with different versions do not connect."""
 MAX_HELLO_BYTES: Final = 4_096
 NOT_A_MEMBER: Final = "not a member of this cluster"
-"""The reason of the refusal from which a peer learns that it was removed while it was disconnected."""
+"""The reason given when refusing a non-member. This is how a peer learns that it was removed while disconnected."""
 _LOGGED_PER_HOST_AND_MINUTE: Final = 20
+"""The maximum number of log messages about rejected connections from one host in one minute."""
 _MAX_REASON_LENGTH: Final = 200
 
 _NonEmpty = Annotated[str, Meta(min_length=1)]
 
 
 class PeerIdentity(Struct, frozen=True):
-    """A peer as it presents itself. `config.ReplicaConfig` explains the fields."""
+    """The identity that a peer sends in its hello. `config.ReplicaConfig` explains the fields."""
 
     cluster_id: _NonEmpty
     name: _NonEmpty
     directory_id: _NonEmpty
+    """The random ID of the peer's data directory."""
     incarnation: int
     """A counter that increases every time the peer starts."""
     address: _NonEmpty
@@ -48,7 +50,7 @@ class Hello(Struct, frozen=True, tag="hello"):
     identity: PeerIdentity
     protocol: int = PROTOCOL
     to: str | None = None
-    """The name of the peer that the connecting side expects."""
+    """The name of the peer that the sender intended to reach, or None if this hello answers an incoming connection."""
     committed_configuration: int = 0
     """The index of the newest configuration that the sender knows to be committed."""
 
@@ -104,7 +106,10 @@ def check_compatible(hello: Hello, own_identity: PeerIdentity) -> None:
 
 
 class RejectionLog:
-    """Logs why connections were closed, limited per host and minute so that a scanner cannot fill the log."""
+    """Logs why connections were closed.
+
+    The number of messages per host and minute is limited, so that a port scanner cannot flood the log.
+    """
 
     def __init__(self) -> None:
         self._counts = PerMinuteCounter()

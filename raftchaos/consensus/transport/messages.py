@@ -49,6 +49,7 @@ _EXTENDED_LIBRARY_MESSAGES: Final = {
     kind: fields | _ADDED_FIELDS.get(kind, {}) for kind, fields in LIBRARY_MESSAGES.items()
 }
 SCHEMA: Final = _EXTENDED_LIBRARY_MESSAGES | _OWN_MESSAGES
+"""The fields of each message type, with their Python types. Every message also has the field `type`."""
 _CHUNK_FIELDS: Final[_Fields] = {"serialized": tuple, "chunk_number": int}
 """The additional fields of an `append_entries` message that carries a chunk of a snapshot."""
 
@@ -75,6 +76,7 @@ def validate(message: Any) -> dict[str, Any]:
     elif kind == "append_entries":
         _validate_entries(message["prevLogIdx"], message["entries"])
     elif kind == "apply_command":
+        # This raises ValueError if the command is malformed.
         Call.decode(message["command"])
     return message
 
@@ -86,8 +88,8 @@ def _validate_fields(kind: str, message: dict[str, Any], fields: _Fields) -> Non
             raise ValueError(f"{name!r} in a {kind!r} message is missing or has the wrong type")
         if expected_type is int and value < 0:  # type: ignore[operator]  # It was just checked to be an int.
             raise ValueError(f"{name!r} in a {kind!r} message is negative")
-    # Unknown fields are rejected because the library would act on some of them, such as those of a split entry. The one
-    # extra field is `type`.
+    # Unknown fields are rejected because the library would act on some of them, such as the fields with which it splits
+    # a large entry across messages. The `+ 1` accounts for the field `type`, which `fields` does not list.
     if len(message) != len(fields) + 1:
         raise ValueError(f"a {kind!r} message has unknown fields")
 

@@ -1,9 +1,13 @@
 """The TCP or TLS connections over which a peer exchanges Raft messages with the other peers.
 
-A new connection has to identify itself in time as a peer of this cluster, in one small frame called the *hello*. Until
-then, nothing that the connection sends has any effect. There is at most one *current* connection to each peer. Frames
-are delivered only from the current connection, and lost frames are not resent after a reconnect. A *configuration* is
-the list of members as of some log entry.
+Each side of a new connection must identify itself as a peer of this cluster before a timeout expires. It does so in one
+small frame, the *hello*. Nothing that is received before the hello has any effect.
+
+Two connections to the same peer can briefly overlap, but at most one is the *current* connection. Frames are delivered
+only from the current connection, and lost frames are not resent after a reconnect.
+
+A *configuration* is the list of members as of some log entry. A peer's *incarnation* is a counter that increases every
+time the peer starts.
 """
 
 from __future__ import annotations
@@ -30,26 +34,33 @@ from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
 logger = logging.getLogger(__name__)
 
 CONNECT_TIMEOUT: Final = 0.25
-"""Seconds to establish a plain TCP connection.
+"""The timeout in seconds for establishing a plain TCP connection.
 
-The timeout is short because a new attempt is faster than waiting a second for the kernel to repeat the SYN.
+The timeout is short because a new attempt is faster than waiting a second for the kernel to retransmit the SYN.
 """
 HANDSHAKE_TIMEOUT: Final = 1.0
-"""Seconds to establish a TLS connection. The exchange of hellos then gets the same time again."""
+"""The timeout in seconds for establishing an outgoing TLS connection.
+
+After connecting, with or without TLS, a peer waits this long for the other side's hello. Incoming connections have
+their own timeout, `limits.HANDSHAKE_TIMEOUT`.
+"""
 INITIAL_RETRY_DELAY: Final = 0.05
 MAX_RETRY_DELAY: Final = 0.4
 LOWER_NAME_DELAY: Final = 1.0
-"""Seconds for which the peer with the lower name waits before it connects.
+"""The number of seconds that a peer waits before it connects to a peer whose name sorts after its own.
 
-Of two peers, the one whose name sorts last normally opens the connection. The other one tries too after this delay, in
-case its own address has changed.
+Of two peers, the one whose name sorts last normally opens the connection. That fails if the other peer has moved to a
+new address, so the other peer also tries to connect after this delay.
 """
 _ACCEPT_LOOP_TURNS: Final = 4
-"""The number of turns of the event loop within which an accepted socket gets its protocol object."""
+"""The maximum number of event loop iterations between accepting a socket and creating its protocol object."""
 
 
 class NetworkListener(Protocol):
-    """The replica, as the network sees it. If one of the `on_` methods raises, `on_failure` gets the exception."""
+    """The interface through which the network reports to the Raft replica.
+
+    If one of the `on_` methods raises an exception, the exception is passed to `on_failure`.
+    """
 
     @property
     def leader(self) -> str | None:
@@ -64,7 +75,7 @@ class NetworkListener(Protocol):
         """The index of the newest committed configuration."""
 
     def on_hello(self, peer: str, committed_configuration_index: int) -> None:
-        """Handle the hello of an authenticated peer of this cluster, before it is admitted or refused."""
+        """Handle the hello of an authenticated peer of this cluster, before the peer is admitted or refused."""
 
     def on_connected(self, peer: str) -> None:
         """Handle a new current connection."""
@@ -91,9 +102,9 @@ class TcpNetwork:
         )
         self.rejections = RejectionLog()
         self.refused_by: dict[str, Refusal] = {}
-        """The reason for which each peer refused the last attempt to connect."""
+        """The peers that refused this peer's latest connection attempt, each with its reason."""
         self.addresses: dict[str, str] = {}
-        """The members to stay connected to."""
+        """The address of each member to stay connected to, by name."""
         self.connections: dict[str, Connection] = {}
         """The current connection to each peer."""
         self.idle_timeout = config.timeouts.idle_connection
@@ -102,7 +113,7 @@ class TcpNetwork:
         self._listener = listener
         self._rng = rng
         self._directory_ids: dict[str, str] = {}
-        # These two are dicts rather than sets because their order matters.
+        # These two dicts serve as ordered sets. A connection is unidentified until its hello is accepted.
         self._unidentified: dict[Connection, None] = {}
         self._open_connections: dict[Connection, None] = {}
         self._connect_tasks: dict[str, asyncio.Task[None]] = {}
@@ -115,10 +126,10 @@ class TcpNetwork:
     # Starting and closing
 
     async def start(self) -> None:
-        """Bind the Raft port and begin to connect.
+        """Bind the Raft port, and start connecting to the other peers.
 
         Raises:
-            MachineUnusable: The address cannot be bound.
+            HostEnvironmentError: The address cannot be bound.
         """
         host, port = parse_address(self._listen_address, any_port=True)
         loop = asyncio.get_running_loop()
@@ -143,7 +154,8 @@ class TcpNetwork:
         """Close the port and all connections, and wait until they are closed."""
         self._abort_connections()
         if self._plain_server is not None:
-            # asyncio leaks a socket that it is accepting while the server closes.
+            # If the server closes while asyncio is accepting a socket, that socket leaks. So stop accepting first, and
+            # let the pending accepts finish.
             for listening_socket in self._plain_server.sockets:
                 asyncio.get_running_loop().remove_reader(listening_socket)
             await _finish_accepting()
@@ -178,16 +190,16 @@ class TcpNetwork:
         for connection in list(self._open_connections):
             connection.abort()
 
-    # The replica's interface
+    # Methods that the replica calls
 
     def add_peer(self, name: str, address: str) -> None:
-        """Keep a connection to this peer from now on, or change its address."""
+        """Stay connected to the named peer from now on. If the peer is already known, update its address."""
         self.addresses[name] = address
         if self._keepalive_task is not None:
             self._start_connecting(name)
 
     def remove_peer(self, name: str) -> None:
-        """Close the connection to this peer and stop accepting it as a member."""
+        """Close the connection to the named peer, and stop accepting it as a member."""
         self.addresses.pop(name, None)
         self._directory_ids.pop(name, None)
         self.refused_by.pop(name, None)
@@ -205,7 +217,7 @@ class TcpNetwork:
         return connection is not None and connection.send([codec.dumps(message) for message in messages])
 
     def unsent_bytes(self, name: str) -> int:
-        """Return the number of bytes that wait to be sent to a peer."""
+        """Return the number of bytes that are waiting to be sent to a peer."""
         connection = self.connections.get(name)
         return 0 if connection is None else connection.unsent_bytes
 
@@ -244,12 +256,16 @@ class TcpNetwork:
         except (OSError, TimeoutError, UsageError) as error:
             self._report_tls_problem(name, error)
         finally:
-            # A hello can be processed in the same turn of the loop in which the attempt times out.
+            # `is_identified` alone is not enough, because a hello can be processed in the same event loop iteration in
+            # which the attempt times out.
             if not (connected_in_time and connection.is_identified):
                 connection.abandon()
 
     def _report_tls_problem(self, name: str, error: BaseException | None) -> None:
-        """Log a failed connection attempt if TLS caused it. Such a problem, unlike a peer's downtime, is permanent."""
+        """Log a failed connection attempt if TLS caused it.
+
+        Other failures are not logged. A peer that is down usually comes back, whereas a TLS problem persists.
+        """
         if self._tls is None or self._closed or name in self.connections or name not in self.addresses:
             return
         if error is not None:
@@ -257,7 +273,8 @@ class TcpNetwork:
         elif name in self.refused_by:
             return
         else:
-            # In TLS 1.3 a server rejects a certificate after the handshake, and asyncio does not send the alert.
+            # In TLS 1.3, a server rejects the client's certificate only after the client has finished its handshake. An
+            # asyncio server sends no TLS alert in that case, so the client sees only a closed connection.
             reason = (
                 "the peer closed the connection after the TLS handshake; if it refused our certificate, see its log"
             )
@@ -272,7 +289,7 @@ class TcpNetwork:
     # The handshake
 
     def on_opened(self, connection: Connection) -> None:
-        """Introduce this peer on an outgoing connection, or wait for the hello on an incoming one."""
+        """Send this peer's hello on an outgoing connection, or wait for the other side's hello on an incoming one."""
         self._open_connections[connection] = None
         if self._closed:
             connection.abort()
@@ -287,7 +304,7 @@ class TcpNetwork:
             self._unidentified[connection] = None
 
     def on_first_frame(self, connection: Connection, body: bytes) -> bool:
-        """Check the other side's hello, and return whether this becomes the peer's current connection."""
+        """Check the other side's hello, and return whether `connection` becomes the current connection to that peer."""
         try:
             hello = self._authenticate(connection, body)
             if not self._notify(self._listener.on_hello, hello.identity.name, hello.committed_configuration):
@@ -316,7 +333,8 @@ class TcpNetwork:
         try:
             hello = handshake.parse_hello(body)
         except HandshakeRefused:
-            # A refusal can make this peer believe that it was removed, so it must come from the peer that was called.
+            # A refusal can make this peer believe that it was removed from the cluster. So verify that the refusal
+            # comes from the peer that this side intended to reach.
             if connection.peer is not None:
                 self._check_certificate(connection, connection.peer, directory_id=None)
             raise
@@ -333,27 +351,31 @@ class TcpNetwork:
             raise HandshakeRefused(problem)
 
     def _admit(self, connection: Connection, peer: PeerIdentity) -> None:
-        """Raise `HandshakeRefused` unless the other peer is a member, or might have joined without this peer's
-        knowledge.
+        """Admit the other peer, or raise `HandshakeRefused`.
 
-        While this peer has no leader, it may have missed any number of membership changes. It then accepts unknown
-        peers, because a member that has joined in the meantime may be the leader, or may need this peer's vote.
+        Normally only known members are admitted. While this peer has no leader, however, it may have missed any number
+        of membership changes. It then also admits unknown peers, because a member that has joined in the meantime may
+        be the leader, or may need this peer's vote.
         """
-        may_be_outdated = self._listener.leader is None
+        membership_may_be_outdated = self._listener.leader is None
         if connection.peer not in (None, peer.name):
             raise HandshakeRefused(f"expected {connection.peer}, but {peer.name} responded")
         if peer.name not in self.addresses:
             unknown_peer_count = len(self.connections.keys() - self.addresses.keys())
-            if not may_be_outdated or unknown_peer_count >= limits.MAX_NODES:
+            if not membership_may_be_outdated or unknown_peer_count >= limits.MAX_NODES:
                 raise HandshakeRefused(handshake.NOT_A_MEMBER)
             return
-        if self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id and not may_be_outdated:
+        if (
+            self._directory_ids.get(peer.name, peer.directory_id) != peer.directory_id
+            and not membership_may_be_outdated
+        ):
             raise HandshakeRefused(f"the name {peer.name} belongs to another data directory; remove the old peer first")
         self._directory_ids[peer.name] = peer.directory_id
         if not connection.is_outgoing:
             self.addresses[peer.name] = peer.address
 
     def _on_refusal(self, connection: Connection, refusal: Refusal) -> None:
+        """Handle a failed handshake. Send the refusal on an incoming connection, or record it for an outgoing one."""
         if connection.peer is None:
             self.rejections.record(connection.socket_address, refusal.reason)
             connection.write(handshake.encode(Refusal(refusal.reason, self._listener.configuration_index)))
@@ -362,9 +384,11 @@ class TcpNetwork:
             self._listener.on_status_change()
 
     def _make_current(self, connection: Connection, name: str) -> bool:
+        """Make `connection` the current connection to the named peer, and return whether that succeeded."""
         old_connection = self.connections.get(name)
         if old_connection is not None:
-            # If both peers have connected at once, both keep the connection from the peer whose name sorts last.
+            # If two peers connect to each other at the same time, both keep the connection that was opened by the peer
+            # whose name sorts last.
             prefers_outgoing = self.identity.name > name
             old_is_preferred = (
                 old_connection.is_outgoing == prefers_outgoing and connection.is_outgoing != prefers_outgoing
@@ -384,7 +408,7 @@ class TcpNetwork:
     # Established connections
 
     def on_frame(self, connection: Connection, body: bytes) -> bool:
-        """Deliver a message. Return False if it is invalid or the connection has been replaced."""
+        """Pass a message to the listener. Return False if the message is invalid or the connection is not current."""
         if connection.peer is None or self.connections.get(connection.peer) is not connection:
             return False
         try:
@@ -420,7 +444,7 @@ class TcpNetwork:
         return True
 
     async def _check_connections(self) -> None:
-        """Send keepalives, and close connections that are silent, unidentified, or from non-members."""
+        """Periodically send keepalives, and close connections that are silent, unidentified, or from non-members."""
         interval = self.idle_timeout / 4
         while True:
             await asyncio.sleep(interval)
@@ -429,15 +453,17 @@ class TcpNetwork:
                 if current_time - connection.received_at > self.idle_timeout:
                     connection.abort()
                 elif name not in self.addresses and self._listener.leader not in (None, name):
-                    connection.close()  # The peer's next attempt is refused, which tells it that it is not a member.
+                    connection.close()  # When the peer reconnects, a refusal tells it that it is not a member.
                 elif current_time - connection.written_at > interval:
                     connection.write(KEEPALIVE)
             for connection in list(self._unidentified):
+                # Adding `interval` closes the connection now if its timeout would expire before the next check.
                 if current_time + interval - connection.opened_at > limits.HANDSHAKE_TIMEOUT:
                     self.rejections.record(connection.socket_address, "it did not identify itself in time")
                     connection.abort()
 
 
 async def _finish_accepting() -> None:
+    """Yield to the event loop until every socket that was already accepted has its protocol object."""
     for _ in range(_ACCEPT_LOOP_TURNS):
         await asyncio.sleep(0)

@@ -1,11 +1,12 @@
 """Handlers for the commands about tokens, certificate authorities (CAs) and node certificates.
 
-An *API token* authenticates a caller of the API, and a *join token* lets a new peer join the cluster. An *incarnation*
-is one start of a peer. A *task* is an accepted experiment.
+A *peer* is a running raftchaos server, and a *node* is the cluster's record of a peer. A peer's *incarnation* is a
+counter that increases every time the peer starts. An *API token* authenticates a caller of the API, and a *join token*
+lets a new peer join the cluster. A *task* is an accepted experiment.
 
-The *signer* is the CA that signs new certificates. A CA is rotated in three commands. `TrustAuthority` adds the new CA.
-`SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node has
-a new certificate.
+The *signer* is the CA that signs new certificates. Rotating the CA takes three commands. `TrustAuthority` adds the new
+CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAuthority` removes the old CA once every node
+has a new certificate.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ _ROTATION_HINT: Final = "`raftchaos ca show` lists the nodes that are behind; st
 
 
 def create_token(transaction: Transaction, command: commands.CreateToken) -> CommandResult:
-    """Issue an API token to a caller."""
+    """Register a new API token. `command.digest` is the token's hash, and `command.seconds` is its lifetime."""
     problem = _token_problem(command.id, command.digest, command.seconds)
     if not problem and not is_name(command.name):
         problem = "invalid token name, expected a DNS label"
@@ -48,7 +49,7 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
         return results.refuse(results.USAGE, problem)
     now_ms = transaction.context.wall_ms
     tokens = dict(transaction.access.tokens)
-    valid_tokens = {key: token for key, token in tokens.items() if token.expires_ms > now_ms}
+    valid_tokens = {token_id: token for token_id, token in tokens.items() if token.expires_ms > now_ms}
     if command.id in tokens or any(token.name == command.name for token in valid_tokens.values()):
         return results.refuse(
             results.CONFLICT, f"there is already a token named {command.name}", hint=_name_taken_hint(command.name)
@@ -67,13 +68,13 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
 
 
 def create_join_token(transaction: Transaction, command: commands.CreateJoinToken) -> CommandResult:
-    """Register a token with which peers may join."""
+    """Register a new join token. `command.key` is the token's public key, and `command.seconds` is its lifetime."""
     problem = _token_problem(command.id, command.key, command.seconds)
     if problem:
         return results.refuse(results.USAGE, problem)
     now_ms = transaction.context.wall_ms
-    tokens = {key: token for key, token in transaction.access.join_tokens.items() if key != command.id}
-    valid_ids = [key for key, token in tokens.items() if token.expires_ms > now_ms]
+    tokens = {token_id: token for token_id, token in transaction.access.join_tokens.items() if token_id != command.id}
+    valid_ids = [token_id for token_id, token in tokens.items() if token.expires_ms > now_ms]
     if len(valid_ids) >= limits.MAX_JOIN_TOKENS:
         return results.refuse(results.REFUSED, f"there are already {len(valid_ids)} join tokens, which is the maximum")
     _evict_expired_tokens(tokens, limits.MAX_JOIN_TOKENS)
@@ -87,23 +88,23 @@ def create_join_token(transaction: Transaction, command: commands.CreateJoinToke
 
 
 def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> CommandResult:
-    """Revoke a token by its ID, or all API tokens with a name, and cancel the tasks submitted with them.
+    """Revoke the token with a given ID or all API tokens with a given name, and cancel the tasks submitted with them.
 
-    Expiry alone does not cancel a token's tasks, because a clock that is temporarily ahead can make a token look
-    expired.
+    In contrast, tasks are not canceled when their token expires, because a clock that is temporarily ahead can make a
+    token look expired.
     """
     access = transaction.access
     id_or_name = command.id
-    matching = [token for token in access.tokens.values() if id_or_name in (token.id, token.name)]
-    if matching:
-        matching.sort(key=lambda token: (token.expires_ms, token.id))
-        revoked_ids = {token.id for token in matching}
+    matching_tokens = [token for token in access.tokens.values() if id_or_name in (token.id, token.name)]
+    if matching_tokens:
+        matching_tokens.sort(key=lambda token: (token.expires_ms, token.id))
+        revoked_ids = {token.id for token in matching_tokens}
         transaction.access = replace(
-            access, tokens={key: token for key, token in access.tokens.items() if key not in revoked_ids}
+            access, tokens={token_id: token for token_id, token in access.tokens.items() if token_id not in revoked_ids}
         )
-        for token in matching:
+        for token in matching_tokens:
             transaction.emit(EventType.TOKEN_REVOKED, {"id": token.id, "name": token.name})
-        for task in [transaction.tasks[key] for key in sorted(transaction.tasks)]:
+        for task in [transaction.tasks[task_id] for task_id in sorted(transaction.tasks)]:
             if task.token_id in revoked_ids and task.status is not TaskStatus.REVERTING:
                 explanation = Explanation.of(None, SubmitterTokenRevoked(task.submitted_by))
                 wind_down(
@@ -114,10 +115,11 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
                     explanation,
                     run_reasons.CANCELLED,
                 )
-        return results.ok(id=matching[-1].id)
+        return results.ok(id=matching_tokens[-1].id)
     if id_or_name in access.join_tokens:
         transaction.access = replace(
-            access, join_tokens={key: token for key, token in access.join_tokens.items() if key != id_or_name}
+            access,
+            join_tokens={token_id: token for token_id, token in access.join_tokens.items() if token_id != id_or_name},
         )
         transaction.emit(EventType.TOKEN_REVOKED, {"id": id_or_name, "name": ""})
         return results.ok(id=id_or_name)
@@ -129,16 +131,20 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
 
 
 def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken) -> CommandResult:
-    """Validate the join token that a peer has presented, and record its use. Expiry uses the log entry's time."""
+    """Validate the join token that a peer has presented, and record its use.
+
+    `command.name` is the peer's name, and `command.directory` is the ID of its data directory. The token's expiry time
+    is compared with the timestamp of the command's log entry.
+    """
     token = transaction.access.join_tokens.get(command.id)
     hint = "create a new join token with `raftchaos token create --join`"
     if token is None:
         return results.refuse(results.UNAUTHENTICATED, "the join token is unknown or was revoked", hint=hint)
     if transaction.context.wall_ms >= token.expires_ms:
         return results.refuse(results.UNAUTHENTICATED, "the join token has expired", hint=hint)
-    previous_user = (token.used_by, token.used_by_directory)
-    is_unused = previous_user == ("", "")
-    is_same_peer = previous_user == (command.name, command.directory)
+    previous_peer = (token.used_by, token.used_by_directory)
+    is_unused = previous_peer == ("", "")
+    is_same_peer = previous_peer == (command.name, command.directory)
     if token.is_single_use and not is_unused and not is_same_peer:
         return results.refuse(
             results.UNAUTHENTICATED,
@@ -155,7 +161,10 @@ def spend_join_token(transaction: Transaction, command: commands.SpendJoinToken)
 
 
 def trust_authority(transaction: Transaction, command: commands.TrustAuthority) -> CommandResult:
-    """Trust an additional CA. If `command.replaces_all` is set, as in a new cluster, the CA replaces all others."""
+    """Trust an additional CA. If `command.replaces_all` is set, as in a new cluster, the CA replaces all others.
+
+    The result's field `existing` is True if the CA was already trusted and nothing has changed.
+    """
     if len(command.fingerprint) != _FINGERPRINT_LENGTH or not _HEXADECIMAL.issuperset(command.fingerprint):
         return results.refuse(results.USAGE, "invalid CA fingerprint")
     if not 0 < len(command.certificate) <= limits.MAX_PEM_LENGTH or not command.certificate.isascii():
@@ -178,7 +187,8 @@ def trust_authority(transaction: Transaction, command: commands.TrustAuthority) 
     old_ca_is_still_trusted = access.signer == newest_fingerprint and len(access.authorities) > 1
     if old_ca_is_still_trusted:
         return results.refuse(results.CONFLICT, "the previous CA rotation has not finished", hint=_ROTATION_HINT)
-    # If an unfinished rotation added a CA that does not sign yet, replace that CA, because its key may be lost.
+    # Keep only the signer and the new CA. If an unfinished rotation added a CA that is not the signer yet, that CA is
+    # dropped, because its private key may have been lost.
     current_signer = {access.signer: access.authorities[access.signer]}
     transaction.access = replace(access, authorities={**current_signer, authority.fingerprint: authority})
     transaction.emit(EventType.AUTHORITY_CHANGED, event_data)
@@ -250,20 +260,27 @@ def report_identity(transaction: Transaction, command: commands.ReportIdentity) 
 
 
 def admitted_key(transaction: Transaction, name: str) -> str:
-    """Return the hash of the key with which a node was admitted, or an empty string."""
+    """Return the hash of the key with which a node joined the cluster, or an empty string if none is recorded."""
     identity = transaction.access.identities.get(name)
     return identity.key_hash if identity is not None else ""
 
 
 def pin_key(transaction: Transaction, name: str, key: str) -> None:
-    """Bind a node name to a key hash, so that no peer with another key can obtain a certificate for that name."""
+    """Bind a node name to the key hash `key`, so that no peer with another key can obtain a certificate for that name.
+
+    Nothing is recorded if `key` is empty.
+    """
     if key:
         identities = {**transaction.access.identities, name: NodeIdentity(name, (), "", key)}
         transaction.access = replace(transaction.access, identities=identities)
 
 
 def revoke_node(transaction: Transaction, name: str, directory: str) -> None:
-    """Revoke the certificates of a removed node, by recording its data directory ID with the current log index."""
+    """Revoke the certificates of a removed node.
+
+    `directory` is the ID of the node's data directory. It is added to the table of revoked IDs, together with the
+    current log index. If the table is full, the oldest revocation is dropped.
+    """
     revoked = dict(transaction.access.revoked_directories)
     while len(revoked) >= limits.MAX_REVOKED_DIRECTORIES:
         del revoked[min(revoked, key=lambda key: (revoked[key], key))]
@@ -289,8 +306,9 @@ def _has_certificate_from(transaction: Transaction, name: str, fingerprint: str)
 def _evict_expired_tokens(tokens: dict[str, _Token], max_valid: int) -> None:
     """Evict the tokens with the earliest expiry times, once the table holds twice `max_valid` tokens.
 
-    At most `max_valid` tokens are valid at any time, so in a table of that size the earliest ones have expired. The
-    function does not consult the clock, because a clock that is temporarily ahead would make valid tokens look expired.
+    At most `max_valid` tokens are valid at any time, so in a table of that size the evicted tokens have already
+    expired. The function does not compare expiry times with the clock, because a clock that is temporarily ahead would
+    make valid tokens look expired.
     """
     while len(tokens) >= 2 * max_valid:
         del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
@@ -321,10 +339,10 @@ def is_token_valid(transaction: Transaction, token_id: str) -> bool:
 
 
 def check_caller(transaction: Transaction) -> CommandResult | None:
-    """Refuse a command whose caller's token was revoked or has expired.
+    """Return a refusal if the token of the command's caller was revoked or has expired, and None otherwise.
 
-    The peer that accepted the request has already checked the token, but its copy of the state may have been out of
-    date.
+    The peer that accepted the request has already checked the token, but that peer's copy of the state may have been
+    out of date.
     """
     caller = transaction.context.caller
     if caller is None or not caller.token or is_token_valid(transaction, caller.token):
