@@ -5,8 +5,8 @@ status, an exit code for the command line, a hint on what to do next, and whethe
 error guarantees that the operation did not happen. After any other error the outcome is unknown, and the caller retries
 with the same request id.
 
-A *peer* is a raftchaos server. A *task* is a submitted experiment, and a *run* is one of its steps on one peer. A
-*halt* is an emergency stop of all faults.
+A *peer* is a running raftchaos server, and a *node* is a peer's entry in the cluster's list of members. A *task* is a
+submitted experiment, and a *run* is one of its steps on one peer. A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ class RaftchaosError(Exception):
     """The base class of all errors whose message is meant for users.
 
     Attributes:
-        message: The problem, usually as the actual and the expected value.
+        message: A description of the problem, which usually states the actual and the expected value.
         hint: The next step for the user. It defaults to the hint of the class.
-        details: Data for programs, which is included in the problem+json response.
+        details: Machine-readable data, which is included in the problem+json response.
     """
 
     spec: ClassVar[ErrorSpec] = ErrorSpec("internal", 500, 1, False, "this is a bug in raftchaos; please report it")
@@ -83,7 +83,8 @@ class InvalidDocument(RaftchaosError):
 class UsageError(RaftchaosError):
     """A request or a command line is malformed."""
 
-    spec = ErrorSpec("usage", 400, 2, True, "")  # The command line adds a pointer to its --help.
+    # The hint is empty because the CLI supplies its own, which points to --help.
+    spec = ErrorSpec("usage", 400, 2, True, "")
 
 
 class TooLarge(UsageError):
@@ -148,7 +149,7 @@ class Halted(Refused):
 
 
 class NoQuorum(RaftchaosError):
-    """The cluster has no leader or no majority. The write did not enter the log."""
+    """The cluster has no leader or no majority. The write was not added to the replicated log."""
 
     spec = ErrorSpec(
         "no-quorum", 503, 3, True, "start the missing peers; reads and `raftchaos halt` still work in the meantime"
@@ -206,7 +207,7 @@ class DataCorrupt(HostEnvironmentError):
 
 
 class UnsupportedFormat(HostEnvironmentError):
-    """Stored data has a format version that this build does not read. It is intact, and is left as it is."""
+    """This build of raftchaos cannot read the format version of some stored data. The data is intact and unchanged."""
 
     spec = ErrorSpec("unsupported-format", 500, 5, True, "use the build of raftchaos that wrote the data")
 

@@ -4,12 +4,12 @@ A fault injects and reverts itself on one *target*, such as a process or a proxy
 on one node, and an *injection* is one fault of a run on one target. The *effect* of an injection is a set of counters
 that record what it did.
 
-A fault may stay active only until the node's *lease* ends, a deadline in seconds of CLOCK_BOOTTIME that the cluster
-keeps extending. The *executor* (`raftchaos.faults.runtime.executor`) handles leases, pulses (switching a fault on and
-off) and retries, so a fault does not deal with them unless it opts in.
+A fault may stay active only until the node's *lease* ends. The end of the lease is a deadline in seconds of
+CLOCK_BOOTTIME, and the cluster keeps extending it. The *executor* (`raftchaos.faults.runtime.executor`) handles leases,
+pulses (switching a fault on and off) and retries, so a fault does not deal with them unless it opts in.
 
-A *peer* is the raftchaos daemon on a node. Besides its main process, it has the *data plane*, which runs the proxies,
-and the *reaper*, a watchdog that reverts faults when the main process cannot.
+A *peer* is the raftchaos daemon on a node. It consists of a main process and child processes. The children include the
+*data plane*, which runs the proxies, and the *reaper*, a watchdog that reverts faults when the main process cannot.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from raftchaos.model.state.resolved import Pod
 P = TypeVar("P", bound=Parameters)
 
 EndedInjections = Mapping[tuple[str, str], str]
-"""The reason why each injection ended without being reverted, by its key and target."""
+"""The reason why each injection ended without being reverted, keyed by `(key, target)`. See `Fault` for both terms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,17 +71,18 @@ class Host:
     mitm_proxies: Callable[[], frozenset[str]] = frozenset
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
     upstream_cluster_proxies: Callable[[], Mapping[str, tuple[str, ...]]] = dict
-    """Returns, for each proxy whose upstream is a cluster of servers, the proxies in front of those servers."""
+    """Returns a mapping from each proxy whose upstream is a cluster to the proxies for that cluster's servers."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
     pod_ports: dict[str, PodPort] = field(default_factory=dict)
-    """The pod ports that currently have a proxy, by target."""
+    """The pod ports that currently have a proxy, keyed by target."""
     inherited_fds: list[int] = field(default_factory=list)
     """The file descriptors that an injection must pass to its short-lived subprocesses.
 
-    They keep the undo journal locked until the subprocess exits, even if the main process is killed. A fault is
-    therefore never reverted before its injection has finished.
+    The descriptors keep the undo journal (the file that records how to revert each fault) locked until the subprocess
+    exits, even if the main process is killed. The lock keeps a revert from completing before the injection has
+    finished.
     """
 
     @property
@@ -91,17 +92,17 @@ class Host:
 
 
 PermissionCheck = Callable[[str, Parameters], Awaitable[None]]
-"""Raises `RaftchaosError` unless a fault with the given parameters may currently affect the target."""
+"""A function that takes a target and a fault's parameters, and raises `RaftchaosError` if the fault is not allowed."""
 
 CURRENT_PERMISSION_CHECK: ContextVar[PermissionCheck | None] = ContextVar("CHECK", default=None)
-"""The permission check of the injection in progress. Tasks that the injection starts inherit it."""
+"""The permission check of the injection in progress. Any asyncio task that the injection starts inherits it."""
 
 
 async def check_discovered_target(target: str, parameters: Parameters) -> None:
-    """Check the permission for a target that a fault discovers only during or after its injection.
+    """Check that a fault is allowed to affect a target that it discovered only during or after its injection.
 
     Raises:
-        RaftchaosError: If the fault may not affect the target.
+        RaftchaosError: If the fault is not allowed to affect the target.
     """
     if check := CURRENT_PERMISSION_CHECK.get():
         await check(target, parameters)
@@ -138,12 +139,18 @@ class Fault(Protocol):
 
     @property
     def ends_targets(self) -> bool:
-        """Whether the fault terminates its targets on purpose. If so, a run does not move to their replacements."""
+        """Whether the fault terminates its targets on purpose.
+
+        If so, the fault is not injected again into the processes or pods that replace them.
+        """
         ...
 
     @property
     def holds_deadline(self) -> bool:
-        """Whether the kernel or a child process enforces the end of the lease, and therefore needs `renew`."""
+        """Whether the kernel or a child process ends the fault when the lease expires.
+
+        If so, the executor must call `renew` to pass on each extension of the lease.
+        """
         ...
 
     def unsupported_reason(self) -> str | None:
@@ -155,7 +162,7 @@ class Fault(Protocol):
         ...
 
     def decode(self, parameters: Mapping[str, Any]) -> Parameters:
-        """Convert a task's stored parameters into the object that `resolve`, `dry_run` and `inject` receive.
+        """Convert an experiment's stored parameters into the object that `resolve`, `dry_run` and `inject` receive.
 
         Raises:
             UsageError: If the parameters are invalid, which can happen if another release wrote them.
@@ -182,17 +189,17 @@ class Fault(Protocol):
         ...
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the idempotent steps that revert an injection, in the order of injection.
+        """Return the idempotent steps that revert an injection, ordered like the changes that they undo.
 
-        `raftchaos.faults.journal.plan` executes the steps. A one-shot fault has none. If a step has the field
-        `parameters`, the executor fills it with the injection's parameters.
+        `raftchaos.faults.journal.plan` executes the steps in reverse order. A one-shot fault has none. If a step has
+        the field `parameters`, the executor fills it with the injection's parameters.
         """
         ...
 
     async def inject(self, key: str, target: str, parameters: Any, seed: int, lease_end: float) -> None:
         """Inject the fault into one target, and return once it is active.
 
-        A pulse injects the same key again after each `revert`.
+        During a pulse, this method is called again with the same key after each `revert`.
 
         Raises:
             RaftchaosError: If the injection fails. The fault may nevertheless be active.
@@ -237,7 +244,7 @@ class Fault(Protocol):
     async def has_targets_down(self, key: str) -> bool:
         """Return whether a target that this one-shot fault terminated has neither recovered nor been replaced.
 
-        The run lasts until this returns False. It is called up to ten times a second.
+        The run lasts until this method returns False. The method is called up to ten times a second.
 
         Raises:
             RaftchaosError: If the state of the targets is currently unknown.
@@ -247,9 +254,9 @@ class Fault(Protocol):
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the key and target of each active injection, or None if they cannot be determined.
 
-        The result must be read back from the kernel, the processes or the data plane, not from memory. Keys and targets
-        are exactly those given to `inject`. If an active fault cannot be matched to a run of this peer, its key can be
-        any descriptive text.
+        The result must be read back from the kernel, the processes or the data plane, rather than taken from this
+        object's own state. Keys and targets are exactly those given to `inject`. If an active fault cannot be matched
+        to a run of this peer, its key can be any descriptive text.
         """
         ...
 
@@ -265,7 +272,13 @@ class CatalogueFault(Generic[P]):
     ends_targets = False
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
-        """Create the fault. `parameters` is the class of `catalogue.parameters`, and gives `decode` a precise type."""
+        """Create the fault.
+
+        Args:
+            catalogue: The catalog entry of this fault type.
+            parameters: The same class as `catalogue.parameters`. It is passed separately so that type checkers know the
+                return type of `decode`.
+        """
         self._catalogue = catalogue
         self._parameters = parameters
         self._host = host
@@ -290,7 +303,7 @@ class CatalogueFault(Generic[P]):
         return capabilities.unsupported_reason(self._catalogue.needs)
 
     def decode(self, parameters: Mapping[str, Any]) -> P:
-        """Convert a task's stored parameters into this fault's parameter class. Raises `UsageError`."""
+        """Convert an experiment's stored parameters into this fault's parameter class. Raises `UsageError`."""
         try:
             return parse_model_or_raise(self._parameters, parameters)
         except InvalidDocument as error:

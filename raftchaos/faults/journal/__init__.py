@@ -2,8 +2,8 @@
 
 A *run* is one step of a task on one node. Before its faults are injected, an *undo record* is synced to disk. It
 contains the run's *undo plan*, a list of idempotent *undo steps* in the form of plain data. The record is *open* until
-the faults are reverted, and is then marked *done*. When another process reverts records, it increments a counter, the
-*epoch*, so that the main process notices.
+the faults are reverted, and is then marked *done*. Normally the main process of the raftchaos daemon (the *peer*) does
+this. When another process reverts records, it increments a counter, the *epoch*, so that the main process notices.
 
 Storage:
 
@@ -18,6 +18,6 @@ Reverting:
 - `reverter` reverts records first and marks them done later, so that no revert waits for a disk.
 - `offline_revert` implements `raftchaos fault revert`, which works without a running peer.
 
-The reaper, the watchdog process that reverts faults, imports this package. It must stay small, so this file imports
-nothing.
+The reaper, the watchdog process that reverts faults, imports this package. The reaper must stay small, so this file
+imports nothing.
 """

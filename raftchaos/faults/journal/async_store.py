@@ -1,8 +1,9 @@
 """The main process's asynchronous access to the undo journal, the file that records how to revert each fault.
 
-The journal has a record for each *run* (one step of a task on this node). A *done mark* is the entry that says that a
-run was reverted, and stores its *effects*, the counters of what its faults did. The *epoch* counts how often another
-process has reverted runs, such as the *reaper*, which is the node's watchdog.
+The journal has a record for each *run* (one step of a task on this node). A record is *open* until its run is reverted.
+A *done mark* is the journal entry that closes a record. It stores the run's *effects*, the counters of what its faults
+did. Other processes can also revert runs, in particular the *reaper*, which is the node's watchdog. The *epoch* counts
+how often they have done so.
 
 A single thread performs all file I/O, and may hang for as long as the disk does. The event loop never blocks on that
 thread, and done marks are written once the disk responds.
@@ -25,7 +26,7 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.threads import shielded
 
 _LOCK_TIMEOUT_SECONDS: Final = 5.0
-"""How long the main process waits for the lock, which the reaper holds while it reverts."""
+"""How long the main process waits for the journal's lock, which the reaper holds while it reverts."""
 _REFRESH_INTERVAL_SECONDS: Final = 0.1
 """The shortest interval between two reads of the changes made by other processes."""
 
@@ -58,7 +59,7 @@ class AsyncUndoJournal:
 
     @property
     def lock_fd(self) -> int:
-        """See `UndoJournal.lock_fd`."""
+        """The file descriptor of the journal's lock. See `UndoJournal.lock_fd`."""
         return self._file.lock_fd
 
     # ---- reading
@@ -76,7 +77,7 @@ class AsyncUndoJournal:
 
     @property
     def epoch(self) -> int:
-        """The cached `UndoJournal.epoch`. It is guaranteed to be current only while the lock is held."""
+        """The cached `UndoJournal.epoch`. It is guaranteed to be current only while the journal's lock is held."""
         return self._epoch
 
     def _refresh(self) -> bool:
@@ -103,6 +104,7 @@ class AsyncUndoJournal:
     async def locked(self) -> AsyncIterator[None]:
         """Hold the journal's lock for the current asyncio task, and bring the cache up to date."""
         async with self.exclusive_writer():
+            # An empty write takes the lock and refreshes the cache.
             await self._write_under_lock(lambda: None)
             yield
 
@@ -134,13 +136,14 @@ class AsyncUndoJournal:
         self._clear_pending_marks(marks)
 
     async def mark_done(self, run: str, effects: Effects) -> Effects:
-        """Mark a run as done, together with all pending marks.
+        """Mark a run as done, and write all other pending done marks too.
 
-        Returns the effects as the journal has them, since another process may have marked the run first.
+        Returns the effects that the journal stores for the run. They can differ from `effects` if another process
+        marked the run first.
 
         Raises:
             RaftchaosError: If the write takes longer than `limits.UNDO_WRITE_TIMEOUT`. The mark is then written later,
-                at the latest before the next run is opened.
+                at the latest before the next record is opened.
         """
         self._pending_marks[run] = effects
         if self._stalled_write is not None and not self._stalled_write.done():
@@ -157,7 +160,10 @@ class AsyncUndoJournal:
         return self._contents.reverted.get(run, effects)
 
     async def save_past_effects(self, run: str, effects: Effects) -> None:
-        """Call `UndoJournal.save_past_effects`, unless the run is already marked done."""
+        """Save the effects that an active run has had so far. Does nothing if the run is already marked done.
+
+        See `UndoJournal.save_past_effects`.
+        """
 
         def save() -> None:
             with contextlib.suppress(RaftchaosError):
@@ -169,7 +175,7 @@ class AsyncUndoJournal:
     async def compact(self, forget: Iterable[str]) -> bool:
         """Compact the file if it is large enough, and return whether it was compacted.
 
-        The done records of the runs in `forget` are dropped.
+        The records of the runs in `forget` are dropped if they are marked done.
         """
         if not self._file.needs_compaction:
             return False
@@ -196,7 +202,10 @@ class AsyncUndoJournal:
         self._writer_lock.release()
 
     async def _write_under_lock(self, write: Callable[[], object]) -> None:
-        """Take the lock if necessary and call `write`. One job does both, because thread switches are slow."""
+        """Take the journal's lock if necessary, and call `write`.
+
+        Both happen in a single call to the I/O thread, because switching threads is slow.
+        """
         deadline = self._clock.boot() + _LOCK_TIMEOUT_SECONDS
         while True:
             self._current_write = asyncio.get_running_loop().run_in_executor(self._thread, self._try_write, write)

@@ -1,9 +1,9 @@
 """A copy of the undo journal's open records outside the data directory.
 
-The undo journal has an *open record* for each run (one step of a task on this node) that is not yet reverted. A user
-may empty the data directory, and thus delete the journal, after the raftchaos peer was killed with active faults. The
-mirror lets the peer revert those faults anyway when it next starts. A reboot deletes the mirror, but also ends the
-faults.
+The undo journal has an *open record* for each run (one step of a task on this node) that is not yet reverted. If the
+raftchaos daemon (the *peer*) is killed while faults are active, a user might then empty the data directory and thus
+delete the journal. The copy, called the *mirror*, lets the peer revert those faults anyway when it next starts. A
+reboot deletes the mirror, but also ends the faults.
 """
 
 from __future__ import annotations
@@ -33,16 +33,16 @@ class JournalMirror:
 
     @cached_property
     def _directory(self) -> Path:
-        """The mirror's directory, named after the data directory's path and the identity of its parent.
+        """The mirror's directory, whose name is a hash of the data directory's path and the ID of its parent.
 
-        The data directory's own inode changes when it is recreated, and the path alone may be the same in another
-        container.
+        The path alone is not unique, because another container can use the same path. The parent's ID is used rather
+        than the data directory's own, because an ID depends on the inode, which changes when a directory is recreated.
         """
         location = f"{directory_id(self._data_dir.parent)} {self._data_dir}"
         return runtime_directory() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
 
     def enable(self) -> None:
-        """Create the mirror's directory when a peer starts. Until then, no records are mirrored."""
+        """Create the mirror's directory. Call this when a peer starts: no records are mirrored until it exists."""
         with contextlib.suppress(OSError, HostEnvironmentError):
             self._directory.mkdir(mode=0o700, exist_ok=True)
 

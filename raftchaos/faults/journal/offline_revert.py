@@ -4,9 +4,9 @@
 
 The journal has an *open record* for each run (one step of a task on this node) that is not yet reverted.
 
-The reverts happen in a separate worker process, because a process that is blocked on a disk cannot exit and would block
+The reverts happen in a separate worker process, because a process that is stuck in disk I/O cannot exit and would block
 the user's shell. Before each step, the worker prints a line of JSON with its progress and the time within which it will
-report again. If the worker misses that deadline, the caller returns and the worker continues alone. `--patience` is the
+report again. If the worker misses that deadline, `revert_all` returns and the worker keeps running. `--patience` is the
 number of seconds for which failed reverts are retried.
 """
 
@@ -38,9 +38,14 @@ RETRY_TIMEOUT_SECONDS: Final = 10.0
 _STARTUP_TIMEOUT_SECONDS: Final = 10.0
 """How long the worker may take to send its first report. Python starts slowly on a busy machine."""
 _PASS_TIMEOUT_SECONDS: Final = 10.0
+"""How long the worker may take for one attempt to revert all open records."""
 _DISK_TIMEOUT_SECONDS: Final = 3.0
+"""How long the worker may take to read or write the journal."""
 _LOCK_TIMEOUT_SECONDS: Final = 1.0
-"""How long the worker waits for the journal's lock. It then reverts without the lock, and again once it has it."""
+"""How long the worker waits for the journal's lock.
+
+After a timeout, the worker reverts the runs without the lock. It reverts them a second time once it gets the lock.
+"""
 _MAX_LOCK_ATTEMPTS: Final = 3
 _RETRY_DELAY_SECONDS: Final = 0.5
 
@@ -52,11 +57,13 @@ class OfflineRevertResult:
     reverted: tuple[str, ...]
     """The runs that were reverted."""
     problem_by_run: dict[str, str]
-    """The reason for each run that could not be reverted, or could not be marked done."""
+    """For each run that could not be reverted or marked done in the journal, the reason why."""
 
 
 def revert_all(data_dir: Path) -> OfflineRevertResult:
-    """Revert every open record. If a peer is using the directory, it then reports those runs as interrupted.
+    """Revert every open record.
+
+    If a peer (a raftchaos daemon) is using the directory, the peer then reports the reverted runs as interrupted.
 
     Raises:
         NotFound: If the directory has no undo journal.
@@ -103,7 +110,7 @@ def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
     assert worker.stdout is not None
     report: dict[str, Any] = {"next_report_seconds": _STARTUP_TIMEOUT_SECONDS}
     with worker.stdout as pipe:
-        # `select.select` cannot handle descriptors above 1023.
+        # Use `poll` rather than `select.select`, which cannot handle descriptors above 1023.
         partial_line = b""
         poller = select.poll()
         poller.register(pipe, select.POLLIN)
@@ -116,7 +123,8 @@ def _read_last_report(worker: spawn.Process) -> dict[str, Any]:
             if lines:
                 report = json.loads(lines[-1])
         else:
-            worker.returncode = 0  # The worker continues alone, and is never waited for.
+            # The worker keeps running. Mark it as finished, so that nothing waits for it.
+            worker.returncode = 0
     return report
 
 
@@ -149,17 +157,17 @@ def _run_worker(data_dir: Path, timeout: float) -> None:
             lock_attempts_left -= 1
         records = journal.open_records()
         all_runs.update((record.run, None) for record in records)
-        in_progress = dict.fromkeys(
+        problems_if_blocked = dict.fromkeys(
             (record.run for record in records), "an undo step is still running, possibly blocked on disk I/O"
         )
-        _send_report(_PASS_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=in_progress)
+        _send_report(_PASS_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=problems_if_blocked)
         still_active = reverter.undo(records)
         problems = dict(still_active)
         if has_lock:
-            unmarked = dict.fromkeys(
+            unmarked_problems = dict.fromkeys(
                 reverter.unmarked, "the run was reverted; this will be recorded when the disk responds"
             )
-            _send_report(_DISK_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=problems | unmarked)
+            _send_report(_DISK_TIMEOUT_SECONDS, runs=list(all_runs), problem_by_run=problems | unmarked_problems)
             problems |= _mark_done_and_unlock(journal, reverter)
         else:
             problems |= dict.fromkeys(

@@ -2,11 +2,15 @@
 
 An *undo plan* is a list of idempotent steps, in the form of plain data, that revert faults. Each record of the undo
 journal holds one plan. A plan covers several *injections* (one fault on one target). A step succeeds if its target no
-longer exists, and returns *effect counters* that record what the fault did. A *pass* is one attempt to execute the
-plans. Proxy faults are reverted by a request to the *data plane*, the process that runs the proxies.
+longer exists. It returns *effect counters* that record what the fault did. For example, `touched` counts the things
+that the fault affected, such as packets or processes. A *pass* is one attempt to execute the plans. Proxy faults are
+reverted by a request to the *data plane*, the process that runs the proxies.
 
-The reaper (the watchdog process), the peer's startup and `raftchaos fault revert` use this module, so it is synchronous
-and has few dependencies.
+In a step, the field `do` names the action. The fields `fault` and `use` hold the indexes of the step's fault and of its
+injection.
+
+This module is used by the reaper (the watchdog process), by the raftchaos daemon at startup, and by `raftchaos fault
+revert`. It is therefore synchronous and has few dependencies.
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ _STEP_HANDLERS: Final[dict[str, str]] = {
     "resources.restore_files": "raftchaos.faults.stress.undo:restore_file_limit",
     "resources.restore_io": "raftchaos.faults.stress.undo:restore_io_limits",
 }
-"""The handler of each kind of step, as `module:function`. It is imported on first use.
+"""The handler of each kind of step, as `module:function`. Each module is imported on first use.
 
 A handler takes the step and returns effect counters. It raises `RevertFailed` if the step must be retried.
 """
@@ -52,7 +56,11 @@ _BATCH_HANDLERS: Final[dict[str, str]] = {"network.rules": "raftchaos.faults.net
 
 
 _STEP_PREFIXES_BY_RANK: Final = ("proxy.", "processes.", "network.", "resources.restore", "resources.end")
-"""The order of steps in a pass. Faults that hinder other reverts come first. Plug-ins match no prefix and come last."""
+"""The prefixes of action names. A step's *rank* is the index of its prefix, and a pass sorts records by rank.
+
+A record has the highest rank of its steps. Faults that hinder other reverts have the lowest ranks and come first.
+Plug-in steps match no prefix and come last.
+"""
 _FIRST_SLOW_RANK: Final = _STEP_PREFIXES_BY_RANK.index("resources.restore")
 """Steps of this rank or higher may be slow, or hang on a disk."""
 
@@ -76,19 +84,19 @@ class UndoPass:
                 connection.close()
 
     def undo(self, record: UndoRecord) -> tuple[Effects, str]:
-        """Execute the plan of one record, and return its effects and problem as `undo_all` does."""
+        """Execute the plan of one record, and return its effects and a description of what failed ("" on success)."""
         return next((effects, problem) for _, effects, problem in self.undo_all([record]))
 
     def undo_all(self, records: Iterable[UndoRecord]) -> Iterator[tuple[UndoRecord, Effects, str]]:
         """Execute the plans of many records. Every step is attempted, even if others fail.
 
         Steps that can be batched run first. The remaining steps run record by record. Records with slow steps come
-        last, so that a hung plug-in delays no other fault. Within a record, slow injections are reverted concurrently
-        after the others. The steps of one injection run in reverse order.
+        last, so that a hung plug-in delays no other fault. Within a record, the quick injections are reverted first,
+        and then the slow ones are reverted concurrently. The steps of one injection run in reverse order.
 
         Yields:
-            Each record when it is finished, the counters of its faults, and a description of what failed ("" on
-            success).
+            For each record, as soon as it is finished: the record, the counters of its faults, and a description of
+            what failed ("" on success).
         """
         ordered = sorted(records, key=_record_rank)
         batch_results = self._run_batches(ordered)
@@ -96,7 +104,7 @@ class UndoPass:
             yield record, *self._undo_record(record, outcomes)
 
     def _run_batches(self, records: Sequence[UndoRecord]) -> list[dict[int, StepOutcome]]:
-        """Run the steps that can be batched, and return each record's outcomes by the step's index in its plan.
+        """Run the steps that can be batched. Return a dict for each record, which maps step indexes to outcomes.
 
         If a plan repeats a step, only its last occurrence is batched, since plans run in reverse. Earlier occurrences
         run individually, in their normal order.
@@ -125,19 +133,19 @@ class UndoPass:
         for index in reversed(range(len(record.plan))):
             injection_index = int(record.plan[index].get("use", 0))
             steps_by_injection.setdefault(injection_index, []).append(index)
-        slow = [
+        slow_injections = [
             steps
             for steps in steps_by_injection.values()
             if any(_step_rank(record.plan[index]) >= _FIRST_SLOW_RANK for index in steps)
         ]
-        quick = [steps for steps in steps_by_injection.values() if steps not in slow]
+        quick_injections = [steps for steps in steps_by_injection.values() if steps not in slow_injections]
         undo = partial(self._undo_injection, record.plan, batch_results)
-        outcomes = list(map(undo, quick))
-        if len(slow) > 1:
-            with ThreadPoolExecutor(len(slow), "undo") as threads:
-                outcomes += threads.map(undo, slow)
+        outcomes = list(map(undo, quick_injections))
+        if len(slow_injections) > 1:
+            with ThreadPoolExecutor(len(slow_injections), "undo") as threads:
+                outcomes += threads.map(undo, slow_injections)
         else:
-            outcomes += map(undo, slow)
+            outcomes += map(undo, slow_injections)
         fault_count = max((fault_index for fault_index, *_ in outcomes), default=-1) + 1
         totals: list[dict[str, int]] = [{"touched": 0} for _ in range(fault_count)]
         for fault_index, effect, _ in outcomes:
@@ -148,7 +156,10 @@ class UndoPass:
     def _undo_injection(
         self, plan: Sequence[UndoStep], batch_results: Mapping[int, StepOutcome], steps: Sequence[int]
     ) -> tuple[int, dict[str, int], list[str]]:
-        """Run the steps with the given indexes, and return their fault's index, its counters and the failures."""
+        """Run the steps of one injection, given as indexes into `plan`.
+
+        Returns the index of the injection's fault, the summed counters, and a message for each failed step.
+        """
         total = {"touched": 0}
         failures = []
         for index in steps:
@@ -219,7 +230,8 @@ class UndoPass:
                 connection.close()
                 del self._connections[path]
                 if attempt == 2 or not isinstance(error, ConnectionError):
-                    raise  # A first ConnectionError is retried, to find out whether the process has died.
+                    # Only a first ConnectionError is retried: reconnecting shows whether the process died.
+                    raise
         raise AssertionError("unreachable")
 
 
@@ -241,7 +253,7 @@ def _record_rank(record: UndoRecord) -> int:
 
 
 def may_hang(record: UndoRecord) -> bool:
-    """Return whether reverting a record may hang, because it runs a plug-in or reverts a resource fault."""
+    """Return whether reverting a record may hang, because it runs a plug-in or a `resources.*` step."""
     return _record_rank(record) >= _FIRST_SLOW_RANK
 
 

@@ -1,11 +1,11 @@
 """The records of the undo journal and their file format.
 
-The undo journal records how to revert each *run* (one step of a task on one node), so that the main process, the
-*reaper* (a watchdog process) or `raftchaos fault revert` can do so.
+The undo journal records how to revert each *run* (one step of a task on one node). Three processes can use it to revert
+a run: the main process, the *reaper* (a watchdog process) and `raftchaos fault revert`.
 
 A file consists of `MAGIC` followed by checksummed *entries* (see `raftchaos.records.checksummed`), each holding a
-MessagePack map. An `open` entry stores the undo plan of a run, and a later `done` entry marks the run as reverted.
-Together they form the run's *record*. In an entry, the key `t` holds its type.
+MessagePack map. The key `t` of the map holds the entry's type. An `open` entry stores the undo plan of a run, and a
+later `done` entry marks the run as reverted. Together they form the run's *record*.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ MAGIC: Final = formats.UNDO_JOURNAL.header
 UndoStep = dict[str, Any]
 """An idempotent action that reverts part of a fault, as plain data.
 
-`do` names the action, `fault` is the fault's index in the experiment's step, and `use` is the index of the injection
-(one fault on one target) within the record. The steps of one injection run sequentially, while different injections may
-be reverted concurrently.
+The key `do` names the action. The key `fault` holds the fault's index within the run, and `use` holds the index of the
+injection (one fault on one target) within the record. The undo steps of one injection run sequentially, while different
+injections may be reverted concurrently.
 """
 Effects = tuple[dict[str, int], ...]
 """For each fault of a run, the counters that record what it did."""
@@ -36,16 +36,19 @@ class UndoRecord:
 
     run: str
     epoch: int
-    """The journal's epoch (its count of reverts by other processes) when the record was opened."""
+    """The journal's epoch when the record was opened.
+
+    The epoch counts how often a process other than the main process has reverted runs.
+    """
     kind: str
-    """Either `continuous` or `oneShot`."""
+    """Either `continuous` (the faults last until they are reverted) or `oneShot` (they cannot be reverted)."""
     plan: tuple[UndoStep, ...]
     """The undo steps in the order of injection. They are executed in reverse."""
     done: bool = False
     effects: Effects = ()
     """The counters of each fault, once the record is done."""
     reverted_by: str = ""
-    """The process that reverted the run: `main`, `reaper` or `command`."""
+    """The process that reverted the run: `main`, `reaper` or `command` (`raftchaos fault revert`)."""
     holder: str = ""
     """The PID and start time of the process whose exit ends the faults.
 
@@ -57,8 +60,8 @@ class UndoRecord:
 class JournalContents:
     """An immutable snapshot of a journal file.
 
-    The main process reads the journal many times a second and every run appends to it, so new entries are applied to a
-    copy instead of parsing the file again.
+    The main process reads the journal many times a second, and every run appends to it. To avoid parsing the whole file
+    each time, `extended` applies only the new entries to a copy of the previous snapshot.
     """
 
     records: dict[str, UndoRecord]
@@ -70,7 +73,7 @@ class JournalContents:
     reverted: dict[str, Effects] = field(default_factory=dict)
     """The effects of each run that is marked done."""
     one_shot_confirmed: dict[str, bool] = field(default_factory=dict)
-    """For one-shot runs: True if the fault ran, False if the peer died before it recorded the outcome."""
+    """For each one-shot run: True if its fault was injected, False if the main process died before recording that."""
 
     def extended(self, data: bytes) -> JournalContents:
         """Return a snapshot that also includes the entries in `data`, which are the file's bytes from `end` on.
@@ -108,7 +111,7 @@ class JournalContents:
         self.records[record.run] = record
         self.unfinished.pop(record.run, None)
         self.reverted[record.run] = record.effects
-        # If the main process marked a one-shot run done without effects, the run was refused before its fault ran.
+        # Skip a one-shot run that the main process marked done without effects: its fault was never injected.
         if record.kind == "oneShot" and (record.effects or record.reverted_by != "main"):
             self.one_shot_confirmed[record.run] = record.reverted_by == "main"
 
@@ -128,7 +131,7 @@ def encode_open_entry(record: UndoRecord) -> bytes:
 
 
 def encode_done_entry(run: str, effects: Effects, by: str) -> bytes:
-    """Encode the entry that marks a run as done."""
+    """Encode the entry that marks a run as done. `by` names the process that reverted the run."""
     return _encode_entry({"t": "done", "run": run, "effects": effects, "by": by})
 
 
@@ -139,7 +142,7 @@ def encode_record(record: UndoRecord) -> bytes:
 
 
 def parse_journal(data: bytes, source: str = "the undo journal") -> JournalContents:
-    """Read a whole file, which error messages call `source`.
+    """Parse the contents of a whole journal file. `source` is the name of the file in error messages.
 
     Raises:
         UnsupportedFormat: If the file has another format version.

@@ -1,8 +1,8 @@
 """Reverts the open records of the undo journal when the main process cannot.
 
-The callers are the reaper, which is the node's watchdog process, and `raftchaos fault revert`. Each open record says
-how to revert one *run* (one step of a task on this node). A *pass* is one attempt to revert the records. It yields each
-run's *effects*, the counters of what its faults did.
+This module is used by `raftchaos fault revert` and by the reaper (the node's watchdog process). Each open record says
+how to revert one *run* (one step of a task on this node). A *pass* is one attempt to revert the records. It produces
+each run's *effects*, the counters of what its faults did.
 
 Reverting a record and marking it done in the journal are separate operations, so that a revert never waits for the
 disk.
@@ -23,7 +23,7 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.runtime import counters
 
 SLOW_STEP_TIMEOUT_SECONDS: Final = 1.6
-"""How long a pass waits for steps that may hang. A plug-in may take this long."""
+"""How long a pass waits for undo steps that may hang. This is enough time for a plug-in to revert its fault."""
 
 
 class Reverter:
@@ -34,8 +34,8 @@ class Reverter:
 
         Args:
             by: The name of this process in the journal. See `UndoRecord.reverted_by`.
-            slow_executor: Runs the records that may hang, so that they delay no others. If it is None, all records run
-                in the caller's thread.
+            slow_executor: Reverts the records whose steps may hang, so that they do not delay other records. If it is
+                None, all records are reverted in the caller's thread.
         """
         self._journal = journal
         self._process_name = by
@@ -44,11 +44,12 @@ class Reverter:
         self.unmarked: dict[str, Effects] = {}
         """The effects of the runs that are reverted but not yet marked done."""
         self._earlier_effects: dict[str, Effects] = {}
+        """The effects from an earlier pass, for the runs that `require_second_pass` has scheduled again."""
 
     def undo(self, records: Iterable[UndoRecord]) -> dict[str, str]:
         """Make one attempt to revert the records that are not yet reverted. This does not access the journal.
 
-        Returns the reason for each run that is still active.
+        Returns, for each run that is still active, the reason why it could not be reverted.
         """
         pending = [record for record in records if record.run not in self.unmarked]
         slow_records = [record for record in pending if self._slow_executor is not None and may_hang(record)]
@@ -73,6 +74,7 @@ class Reverter:
         return {run: problem for run, problem in problems.items() if problem}
 
     def _record_outcome(self, run: str, effects: Effects, problem: str) -> str:
+        """Remember a run's effects if it was reverted, and return `problem` unchanged ("" on success)."""
         if not problem:
             self.unmarked[run] = counters.max_per_fault(self._earlier_effects.pop(run, ()), effects)
         return problem
@@ -93,12 +95,13 @@ class Reverter:
         Raises:
             HostEnvironmentError: If the write fails. The faults are still reverted, and only the marks are missing.
         """
-        with contextlib.suppress(OSError, RaftchaosError):  # A live main process still sees the done marks.
+        # If this fails, the done marks still notify the main process.
+        with contextlib.suppress(OSError, RaftchaosError):
             self._journal.increment_epoch()
         reverted = dict(self.unmarked)
-        load_past = self._journal.load_past_effects
+        load_past_effects = self._journal.load_past_effects
         self._journal.mark_all_done(
-            {run: counters.sum_per_fault(load_past(run), effects) for run, effects in reverted.items()},
+            {run: counters.sum_per_fault(load_past_effects(run), effects) for run, effects in reverted.items()},
             self._process_name,
         )
         for run in reverted:

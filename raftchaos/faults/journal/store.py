@@ -7,12 +7,12 @@ reverted, and *done* afterward. A done record stores the run's *effects*, the co
 The directory `undo` in the data directory contains these files:
 
 - `journal` holds the records, and is append-only between compactions.
-- `lock` is an flock. The main process holds it while it checks that a fault is allowed and injects it, and the reaper
-  holds it while it reverts. Subprocesses of an injection inherit it.
+- `lock` is locked with `flock`. The main process holds the lock while it authorizes and injects a fault, and the reaper
+  holds the lock while it reverts. Subprocesses that are started to inject a fault inherit the lock.
 - `epoch` is a counter. It is incremented when another process reverts the records of a live main process, so that the
   main process notices.
-- `past-*` holds the effects so far of a *pulsing* run, whose faults are switched on and off. Each active period is a
-  *beat*.
+- Each `past-*` file holds the effects that a *pulsing* run has accumulated. Such a run switches its faults on and off,
+  and each active period is a *beat*.
 
 The reaper imports this module, so it is synchronous and has few dependencies.
 """
@@ -46,7 +46,7 @@ from raftchaos.files import open_lock, sync_directory, write_synced
 from raftchaos.identity.private_files import check_directory_writers
 
 MAX_DONE_RECORDS: Final = 200
-"""The number of done records that a compaction keeps, because their effects may not be reported yet."""
+"""The number of done records that a compaction keeps. Their effects might not have been reported to the cluster yet."""
 _MIN_COMPACTION_BYTES: Final = 256 * 1024
 _EPOCH_DIGITS: Final = 20
 _LOCK_POLL_SECONDS: Final = 0.01
@@ -64,7 +64,7 @@ class UndoJournal:
     Raises:
         DataCorrupt: If the file is damaged.
         HostEnvironmentError: If the journal cannot be written, or other users can write to the data directory. Such
-            users could add undo steps, which usually run as root.
+            users could add their own undo steps, and undo steps are usually executed as root.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -75,7 +75,7 @@ class UndoJournal:
         self._contents = JournalContents({}, 0)
         self._read_fd = -1
         self._read_inode = 0
-        """The inode of the file that was last read. That file stays open, so that the number is not reused."""
+        """The inode number of the file that was last read. The file stays open, so that its number is not reused."""
         self._epoch_fd = -1
         self._compacted_bytes = 0
         """The size of the file after the last compaction."""
@@ -156,7 +156,8 @@ class UndoJournal:
         except OSError as error:
             raise self._io_error("read", error) from error
         if not text.strip(b"\0"):
-            # A power failure lost the first write. That is harmless, because it also ended the main process.
+            # A power failure interrupted the file's first write. Losing that increment is harmless, because the main
+            # process that it was meant to notify has died too.
             return 0
         if len(text) != _EPOCH_DIGITS + 1 or not text[:-1].isdigit():
             raise self._corruption_error(self._epoch_path, "it does not contain a number")
@@ -188,8 +189,9 @@ class UndoJournal:
         """Append the undo record of a run, and sync it to disk.
 
         Args:
-            holder: See `UndoRecord.holder`. A record with a holder is neither synced nor mirrored, because its faults
-                cannot outlive the holder process. The record only has to be visible to other processes.
+            holder: The PID and start time of a process whose exit ends the run's faults, or "" if there is none. A
+                record with a holder only has to be visible to other processes, because its faults cannot outlive the
+                holder. Such a record is therefore neither synced nor copied to the mirror (see `recover`).
 
         Raises:
             ValueError: If the run already has a record. A run is injected only once.
@@ -204,8 +206,8 @@ class UndoJournal:
     def recover(self, timeout: float) -> None:
         """Restore the open records of a deleted journal from the mirror, a copy outside the data directory.
 
-        This also enables the mirror. It takes the lock itself, and raises `LockTimeoutError` after waiting `timeout`
-        seconds.
+        This method also enables the mirror. The caller must not hold the lock: the method takes it, and raises
+        `LockTimeoutError` after waiting `timeout` seconds.
         """
         self._mirror.enable()
         if not self._mirror.open_records():
@@ -219,7 +221,7 @@ class UndoJournal:
                     self._mirror.remove(record.run)
 
     def mark_done(self, run: str, effects: Effects, by: str) -> bool:
-        """Mark a run as done. Returns False if it was already marked or never opened."""
+        """Mark a run as done by the process named `by`. Returns False if the run was already marked or never opened."""
         return run in self.mark_all_done({run: effects}, by)
 
     def mark_all_done(self, effects_by_run: Mapping[str, Effects], by: str) -> Set[str]:
@@ -240,7 +242,7 @@ class UndoJournal:
         return newly_done.keys()
 
     def save_past_effects(self, run: str, effects: Effects) -> None:
-        """Save the counters of a pulsing run's completed beats, for a process that may have to revert the run.
+        """Save the counters of a pulsing run's completed beats, in case another process has to revert the run.
 
         This needs no lock, because only the main process writes the file. If the disk is full, the previous counters
         remain.
@@ -248,7 +250,7 @@ class UndoJournal:
         with contextlib.suppress(OSError):
             fd = os.open(self._past_effects_path(run), os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             with open(fd, "wb", buffering=0) as file:
-                # Counters only grow, so the new text overwrites all of the old text.
+                # The file needs no truncation: counters only grow, so the new text is at least as long as the old.
                 file.write(json.dumps(effects).encode() + b"\n")
 
     def load_past_effects(self, run: str) -> Effects:
@@ -263,7 +265,8 @@ class UndoJournal:
     def compact(self, forget: Iterable[str] = ()) -> None:
         """Rewrite the file with only the open records and the newest done records.
 
-        Done records are always dropped if their run is in `forget` or they have a holder.
+        A done record is dropped regardless of its age if its run is in `forget`, or if it has a holder (see
+        `record_open`).
         """
         self._require_lock()
         forgotten = set(forget)

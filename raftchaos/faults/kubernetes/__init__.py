@@ -1,21 +1,21 @@
 """Faults on Kubernetes pods and nodes, and the permission checks for all faults on a Kubernetes node.
 
 Most faults here are *patch faults*: they change some fields of a resource through the API server, and change them back.
-Each such change is also stored in a ConfigMap, the *remote journal*, so that the raftchaos daemon on another node can
-revert it if this node is lost.
+The *undo step* that reverts such a change is stored in a ConfigMap, so that the raftchaos daemon on another node can
+execute it if this node is lost. These ConfigMaps form the *remote journal*.
 
-- `patch_fault` is the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
-- `pod_kill` deletes pods, which cannot be reverted.
+- `patch_fault` contains the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
+- `pod_kill` deletes pods. This fault cannot be reverted.
 - `remote_journal` stores and executes the undo steps of patch faults.
 
 Proxy faults reach a pod through a *redirect*: an nftables rule that sends connections to a proxy in the pod's network
 namespace.
 
-- `inbound_redirect` manages those proxies and rules, and `port_state` holds the state that faults share.
-- `outbound_redirect` adds what is needed for the calls that a pod makes.
+- `inbound_redirect` manages those proxies and rules, and `port_state` holds the state shared by faults on a port.
+- `outbound_redirect` provides the rules for the connections that a pod opens to remote hosts.
 
 Two modules apply to faults of every type:
 
-- `authorization` checks that nodes and pods *consent* to faults by an annotation, and that the user has access to them.
+- `authorization` checks that nodes and pods allow faults by an annotation, and that the user has access to them.
 - `pod_watcher` measures the readiness and restarts of pods while they have faults.
 """

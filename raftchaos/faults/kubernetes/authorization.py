@@ -1,11 +1,13 @@
-"""Authorizes faults, and the requests that an experiment sends, on Kubernetes.
+"""Authorizes an experiment's faults and requests on Kubernetes.
 
-A fault's *blast radius* is the set of pods, and possibly the node, that it affects. Requests come from *probes* (health
-checks), *hooks* (actions at fixed points of an experiment) and *loads* (generated traffic).
+A fault's *blast radius* is the set of pods, and possibly the node, that it affects. An experiment sends requests
+through its *probes* (health checks), *hooks* (actions at fixed points of the experiment) and *loads* (generated
+traffic).
 
 There are two checks. The node and the pods in a fault's blast radius must *consent* to faults through an annotation,
 which is read at the time of injection. In addition, the user who applied the experiment must have access to every
-namespace that the experiment affects. In sets of namespaces, "" stands for the node itself.
+namespace that the experiment affects. An `Impersonation` identifies that user. In sets of namespaces, "" stands for the
+node itself.
 """
 
 from __future__ import annotations
@@ -48,14 +50,14 @@ _PASSIVE_PROBE_TYPES: Final = frozenset({"alert", "health", "prometheus", "traff
 """The probes that contact no workload. They only read data that monitoring or raftchaos has already collected."""
 _NARROW_TARGET_HINT: Final = "narrow the selection"
 _STATIC_POD_ANNOTATION: Final = "kubernetes.io/config.hash"
-"""The annotation with the ID that a static pod has on its node in place of its UID."""
+"""The annotation that holds the ID by which the node knows a static pod. This ID differs from the pod's UID."""
 
 
 def build_authorizer(kubernetes_node: str) -> Authorizer | None:
     """Return the check that precedes every injection on a Kubernetes node, or None outside of Kubernetes.
 
-    Only Kubernetes knows who owns a workload. Elsewhere, running raftchaos on a machine implies consent to faults on
-    it.
+    Outside of Kubernetes there is nothing to check, because nothing records who owns a workload. There, running
+    raftchaos on a machine implies consent to faults on that machine.
     """
 
     def authorize(target: str, parameters: Parameters, node: NodeContext, step: ResolvedStep) -> None:
@@ -65,7 +67,7 @@ def build_authorizer(kubernetes_node: str) -> Authorizer | None:
 
 
 def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) -> None:
-    """Check that everything in a blast radius consents to faults, and that the step's user may access it.
+    """Check that everything in a blast radius consents to faults, and that the experiment's user may access it.
 
     Raises:
         Refused: If either check fails.
@@ -80,6 +82,7 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
         raise Refused(
             f"the node {node} does not allow faults", hint=f"kubectl annotate node {node} {CONSENT_ANNOTATION}=enabled"
         )
+    # `spared` lists the namespaces whose pods the experiment must not affect.
     protected_namespaces = step.impersonation.spared if step.impersonation else ()
     checker = _ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
@@ -94,14 +97,15 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
 def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) -> None:
     """Check that the user may access everything that an experiment's loads, hooks and probes contact.
 
-    A request that names neither a host nor a namespace needs access to the node. Passive probes need no permission.
+    If a request names neither a host nor a namespace, the user needs access to the node. The probes in
+    `_PASSIVE_PROBE_TYPES` need no permission.
 
     Raises:
         Refused: If the user lacks access.
         NotFound: If a host cannot be resolved.
         ApiServerFailed: If the Kubernetes API cannot be queried.
     """
-    # `within` is the namespace to which the experiment of an unknown user is confined.
+    # If the user is unknown, `within` holds the only namespace that the experiment may affect.
     if experiment.impersonation is None or not (experiment.impersonation.user or experiment.impersonation.within):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
@@ -127,8 +131,8 @@ def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator
     An address of a node yields "", and an address outside the cluster yields nothing because it needs no permission.
 
     Raises:
-        NotFound: If a host does not resolve yet. This is refused because the experiment's author could later point the
-            name anywhere.
+        NotFound: If a host name cannot be resolved. Such a name is not allowed, because the experiment's author could
+            later point it at any address.
     """
     resolved_addresses = [network.network_address for network in host_resolver.resolve_names_blocking(hosts)]
     addresses = {getattr(address, "ipv4_mapped", None) or address for address in resolved_addresses}
@@ -179,6 +183,7 @@ class _ConsentChecker:
 
 
 def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
+    """Raise `Refused` unless the experiment's user has access to all of the namespaces."""
     for namespace in sorted(namespaces):
         if impersonation.within and namespace != impersonation.within:
             own_namespace = impersonation.within
@@ -206,6 +211,7 @@ def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, ste
         *_, namespace, _kind, _name = radius.controller_path.split("/")
         yield from server.get(f"/api/v1/namespaces/{namespace}/pods?{labels}")["items"]
     selected = {pod.uid: pod for pod in step.pods}
+    # If the radius contains only pods that the step selected, fetch them individually.
     if not (radius.pod_uids - selected.keys() or radius.addresses):
         for uid in sorted(radius.pod_uids):
             with suppress(NotFound):

@@ -5,9 +5,10 @@ in the pod's network namespace. The rule applies only until the *lease* (the nod
 faults active) expires, and only while the proxy listens. Otherwise connections reach the application directly.
 Established connections are never moved.
 
-This module also manages the proxies for a pod's *calls*, the connections that the pod opens to a remote host.
-`raftchaos.faults.kubernetes.outbound_redirect` provides the rules for those. An *injection* is one fault on one target,
-identified by a key and the target's name.
+This module also manages the proxies for a pod's *calls*, the connections that the pod opens to a remote host. Calls are
+redirected by NAT rules, which `raftchaos.faults.kubernetes.outbound_redirect` provides.
+
+An *injection* is one fault on one target. It is identified by the fault's *key* and the target's name.
 """
 
 from __future__ import annotations
@@ -62,7 +63,10 @@ class _RedirectRule:
     netns: NetNamespace
     undo_step: UndoStep
     expires_at: float = 0.0
-    """The time at which the kernel will deactivate the rule. This is 0 if the rule is not known to be installed."""
+    """The time at which the kernel will deactivate the rule.
+
+    This is 0 until the rule is installed, and is reset to 0 when its removal begins.
+    """
     ended_early: bool = False
     """Whether the rule disappeared while its fault was active."""
 
@@ -70,8 +74,8 @@ class _RedirectRule:
 class PodRedirector:
     """Manages the pod proxies and redirect rules of one fault type.
 
-    A proxy is shared by the faults of all types through `Host.pod_ports`. An injection calls `acquire_proxy` and
-    `start_redirect`. A revert calls `stop_redirect`, `finish_redirect` and `release_proxy`.
+    Faults of all types share a target's proxy through `Host.pod_ports`. To inject a fault, call `acquire_proxy` and
+    `start_redirect`. To revert it, call `stop_redirect`, `finish_redirect` and `release_proxy`.
     """
 
     def __init__(self, host: Host, fault: str) -> None:
@@ -85,7 +89,7 @@ class PodRedirector:
         """Return a target `proxy:<pod>.<namespace>:<port>` for each port of the pods.
 
         Args:
-            exempt_kubelet: Whether the faults must not affect the kubelet's probes.
+            exempt_kubelet: Whether the kubelet's health probes are exempt from the faults.
 
         Raises:
             Refused: If a pod declares no port.
@@ -138,11 +142,11 @@ class PodRedirector:
         return tuple(sorted(targets))
 
     def is_pod_target(self, target: str) -> bool:
-        """Return whether a target was resolved to a port or the calls of a pod."""
+        """Return whether a target came from `resolve` or `resolve_calls`, and thus belongs to a pod."""
         return target in self._resolved
 
     def exempt_probes(self, target: str) -> tuple[KubeletProbe, ...]:
-        """Return the kubelet's probes that faults on a target must not affect."""
+        """Return the kubelet's probes that are exempt from the faults on a target."""
         return self._resolved[target].exempt_probes if self.is_pod_target(target) else ()
 
     def dry_run(self, target: str) -> str | None:
@@ -174,12 +178,12 @@ class PodRedirector:
 
     async def acquire_proxy(self, target: str) -> None:
         """Start the target's proxy in the pod, or share the one that is running. Raises `RaftchaosError`."""
-        port = self._host.pod_ports.setdefault(target, self._resolved[target])
-        port.reference_count += 1
+        pod_port = self._host.pod_ports.setdefault(target, self._resolved[target])
+        pod_port.reference_count += 1
         try:
-            async with port.lock:
-                if port.listener is None:
-                    port.listener = await self._start_proxy(target, port)
+            async with pod_port.lock:
+                if pod_port.listener is None:
+                    pod_port.listener = await self._start_proxy(target, pod_port)
         except BaseException:
             await self.release_proxy(target)
             raise
@@ -187,7 +191,7 @@ class PodRedirector:
     async def _start_proxy(self, target: str, port: PodPort) -> socket.socket:
         listeners: list[socket.socket] = []
         try:
-            # The thread stores the socket in the list, so that it can be closed even if this task is canceled.
+            # The thread stores the socket in the list, so that the socket can be closed even if this task is canceled.
             await run_blocking(lambda: listeners.append(_listen_in_pod(port.netns)))
             await self._host.proxy.add_proxy(
                 await run_blocking(self._proxy_spec, target, port, listeners[0]), listeners[0]
@@ -205,7 +209,7 @@ class PodRedirector:
             return ProxySpec(name, address, f"localhost:{port.port}", is_transparent=True)
         try:
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, PROXY_SOCKET_MARK)
-            files = (
+            certificate_paths = (
                 pod_certificates.copy_to_peer(calls.certificates, calls.host, self._certificate_directory(target))
                 if calls.certificates
                 else ("",) * 3
@@ -215,87 +219,105 @@ class PodRedirector:
         scheme = HTTPS_PREFIX if calls.certificates else ""
         upstream = f"{scheme}{calls.host}:{port.port}"
         return ProxySpec(
-            name, address, upstream, *files, is_transparent=True, pod_port_group=f"{port.netns.inode}:{port.port}"
+            name,
+            address,
+            upstream,
+            *certificate_paths,
+            is_transparent=True,
+            pod_port_group=f"{port.netns.inode}:{port.port}",
         )
 
     async def start_redirect(self, key: str, target: str, lease_end: float) -> None:
         """Redirect new connections to the proxy until the lease expires. Raises `InjectionFailed`."""
-        port = self._host.pod_ports[target]
+        pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
-        assert port.listener is not None
+        assert pod_port.listener is not None
         builder = NftScriptBuilder(self._table, str(rule.undo_step["name"]))
         builder.add_live_set(
             ruleset.format_comment(key, self._fault_type), lease_end - time.clock_gettime(time.CLOCK_BOOTTIME)
         )
-        proxy_port = port.listener.getsockname()[1]
-        if port.outbound_calls:
-            outbound_redirect.add_rules(builder, port.port, proxy_port)
+        proxy_port = pod_port.listener.getsockname()[1]
+        if pod_port.outbound_calls:
+            outbound_redirect.add_rules(builder, pod_port.port, proxy_port)
         else:
             live_set = builder.qualified_name("live")
-            statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {port.port} tproxy to :{proxy_port}'
+            statement = f'meta nfproto @{live_set} iifname != "lo" tcp dport {pod_port.port} tproxy to :{proxy_port}'
+            # The chain `turn` holds the redirect rule. It matches only until the elements of `live_set` expire.
             builder.add_chain("turn", [statement], base_chain_spec("filter", "prerouting", _MANGLE_PRIORITY))
-        existing = await outbound_redirect.existing_connections(port.netns, port.port) if port.outbound_calls else []
-        (problem,) = await run_blocking(install_rules, [(port.netns, builder.render())], self._host.inherited_fds)
+        existing_connections = (
+            await outbound_redirect.existing_connections(pod_port.netns, pod_port.port)
+            if pod_port.outbound_calls
+            else []
+        )
+        (problem,) = await run_blocking(install_rules, [(pod_port.netns, builder.render())], self._host.inherited_fds)
         if problem is not None:
             raise InjectionFailed(f"the connections of {target} cannot be redirected to a proxy: {problem}")
         rule.expires_at = lease_end
-        port.redirecting_keys.add(key)
-        # Close the existing connections in the background, since that may exceed the injection's timeout.
-        if port.outbound_calls and port.outbound_calls.closing_task is None:
-            port.outbound_calls.closing_task = asyncio.create_task(
-                outbound_redirect.close_existing(port.netns, port.port, port.outbound_calls, existing)
+        pod_port.redirecting_keys.add(key)
+        # Close the existing connections in the background, since closing them can outlast the injection's timeout.
+        if pod_port.outbound_calls and pod_port.outbound_calls.closing_task is None:
+            pod_port.outbound_calls.closing_task = asyncio.create_task(
+                outbound_redirect.close_existing(
+                    pod_port.netns, pod_port.port, pod_port.outbound_calls, existing_connections
+                )
             )
 
     async def stop_redirect(self, key: str, target: str) -> None:
         """Stop redirecting new connections. Raises `RevertFailed`."""
-        port = self._host.pod_ports[target]
+        pod_port = self._host.pod_ports[target]
         rule = self._rules[key, target]
         rule.expires_at = 0.0
-        port.redirecting_keys.discard(key)
-        await run_blocking(undo.expire_rules if port.outbound_calls else undo.delete_injection, rule.undo_step)
+        pod_port.redirecting_keys.discard(key)
+        await run_blocking(undo.expire_rules if pod_port.outbound_calls else undo.delete_injection, rule.undo_step)
 
     async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
-        """Close the connections that depend on the NAT rules, delete those rules, and return the counters.
+        """Clean up the redirect of a pod's calls, and return its counters. Does nothing for an inbound port.
 
-        Call this after `stop_redirect`, once the fault no longer holds back any data. Raises `RevertFailed`.
+        Redirected connections would break without their NAT rules, so they are closed before the rules are deleted.
+        Call this after `stop_redirect`, once the proxy has stopped delaying data for the fault. Raises `RevertFailed`.
         """
-        port = self._host.pod_ports[target]
+        pod_port = self._host.pod_ports[target]
         counters = self.effects(target)
-        if port.outbound_calls:
-            if not port.redirecting_keys and port.outbound_calls.closing_task is not None:
-                port.outbound_calls.closing_task.cancel()
-                port.outbound_calls.closing_task = None
+        if pod_port.outbound_calls:
+            if not pod_port.redirecting_keys and pod_port.outbound_calls.closing_task is not None:
+                pod_port.outbound_calls.closing_task.cancel()
+                pod_port.outbound_calls.closing_task = None
             still_redirected = (
                 other for other in self._host.pod_ports.values() if other.outbound_calls and other.redirecting_keys
             )
-            if (port.netns.inode, port.port) not in {(other.netns.inode, other.port) for other in still_redirected}:
-                counters |= await outbound_redirect.close_redirected(port.netns, port.port)
+            if (pod_port.netns.inode, pod_port.port) not in {
+                (other.netns.inode, other.port) for other in still_redirected
+            }:
+                counters |= await outbound_redirect.close_redirected(pod_port.netns, pod_port.port)
             await run_blocking(undo.delete_injection, self._rules[key, target].undo_step)
         return counters
 
     def effects(self, target: str) -> dict[str, int]:
-        """Return the counters for the outbound connections that a pod had opened before the fault."""
-        port = self._host.pod_ports.get(target)
+        """Return how many of a pod's calls from before the fault were closed, and how many stayed open."""
+        pod_port = self._host.pod_ports.get(target)
         return (
-            {name: count for name, count in port.outbound_calls.counters.items() if count}
-            if port and port.outbound_calls
+            {name: count for name, count in pod_port.outbound_calls.counters.items() if count}
+            if pod_port and pod_port.outbound_calls
             else {}
         )
 
     async def release_proxy(self, target: str) -> None:
-        """Stop the target's proxy unless another fault uses it. Its connections continue. Raises `RaftchaosError`."""
-        port = self._host.pod_ports.get(target)
-        if port is None:
+        """Stop the target's proxy unless another fault uses it. Established connections stay open.
+
+        Raises `RaftchaosError`.
+        """
+        pod_port = self._host.pod_ports.get(target)
+        if pod_port is None:
             return
-        port.reference_count -= 1
-        async with port.lock:
-            if port.reference_count == 0 and port.listener is not None:
+        pod_port.reference_count -= 1
+        async with pod_port.lock:
+            if pod_port.reference_count == 0 and pod_port.listener is not None:
                 await self._host.proxy.remove_proxy(target.removeprefix(PROXY_TARGET_PREFIX))
-                port.listener.close()
-                port.listener = None
-            if port.reference_count == 0 and port.outbound_calls:
+                pod_port.listener.close()
+                pod_port.listener = None
+            if pod_port.reference_count == 0 and pod_port.outbound_calls:
                 await run_blocking(partial(shutil.rmtree, self._certificate_directory(target), ignore_errors=True))
-            if port.reference_count == 0:  # Another fault may have acquired the proxy in the meantime.
+            if pod_port.reference_count == 0:  # Another fault may have acquired the proxy in the meantime.
                 self._host.pod_ports.pop(target, None)
 
     async def renew(self, lease_end: float) -> None:
@@ -331,9 +353,10 @@ class PodRedirector:
 
 
 def _proxy_target(pod: Pod, port: str) -> str:
-    """Return the target for a pod's port, shortened with a digest if it is too long for a proxy's name.
+    """Return the target name for a pod's port. A name that is too long for a proxy is shortened.
 
-    The digest prevents a user from naming a pod so that its faults land on the proxy of another pod.
+    A shortened name starts with a digest of the full name. Otherwise, a user could choose a pod name that collides with
+    another after shortening, and so inject faults into the other pod's proxy.
     """
     name = f"{pod.name}.{pod.namespace}:{port}"
     if len(name) > limits.MAX_PROXY_NAME_LENGTH:

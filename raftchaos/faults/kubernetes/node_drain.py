@@ -21,9 +21,9 @@ from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
 from raftchaos.threads import run_blocking
 
 _EVICTION_RETRY_SECONDS: Final = 5.0
-"""The delay before retrying an eviction that a disruption budget has blocked."""
+"""The delay before retrying an eviction that a PodDisruptionBudget has blocked."""
 _EVICTION_API_VERSIONS: Final = ("policy/v1", "policy/v1beta1")
-"""The second version is for Kubernetes before 1.22."""
+"""The API versions to try for an eviction, in order. Kubernetes before 1.22 knows only the second."""
 _UNKNOWN_VERSION_STATUS: Final = 400
 """The HTTP status for an API version that the server does not know."""
 
@@ -38,13 +38,16 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         self._next_eviction_at = 0.0
 
     async def inject(self, key: str, target: str, parameters: NodeDrainParameters, seed: int, lease_end: float) -> None:
-        """Cordon the node. The evictions follow in `ended_early`, which is called periodically."""
+        """Cordon the node. The pods are evicted later, by `ended_early`."""
         await super().inject(key, target, parameters, seed, lease_end)
         self._evicted_uids[key, target] = set()
         self._next_eviction_at = 0.0
 
     async def ended_early(self) -> EndedInjections:
-        """Evict the remaining pods if an attempt is due. A drain never ends early."""
+        """Evict the remaining pods if an attempt is due, and return no injections, since a drain never ends early.
+
+        The evictions happen here because this method is called periodically while the fault is active.
+        """
         if self._evicted_uids and time.monotonic() >= self._next_eviction_at:
             self._next_eviction_at = time.monotonic() + _EVICTION_RETRY_SECONDS
             for injection_id in list(self._evicted_uids):
@@ -59,7 +62,8 @@ class NodeDrain(Cordon[NodeDrainParameters]):
     def _evict_all(self, injection_id: tuple[str, str]) -> None:
         """Request the eviction of every evictable pod on the node, stopping if the injection is reverted.
 
-        The evictions are recorded in this thread, because the calling task may be canceled.
+        This method runs in a worker thread. It records each eviction itself rather than returning a result, because the
+        asyncio task that awaits it can be canceled.
         """
         server = Kubernetes(in_cluster_url())
         with contextlib.suppress(ApiServerFailed):
@@ -75,7 +79,8 @@ class NodeDrain(Cordon[NodeDrainParameters]):
 def _is_evictable(pod: Json) -> bool:
     """Return whether a pod may be evicted.
 
-    The annotation by which a pod opts out of faults is checked again, because the pod may be new on the node.
+    A pod can opt out of faults with an annotation. The annotations were checked before the injection, but are checked
+    again here because the pod might have arrived on the node since then.
     """
     metadata = pod["metadata"]
     is_bound_to_node = any(owner["kind"] in ("DaemonSet", "Node") for owner in metadata.get("ownerReferences", []))
@@ -88,7 +93,7 @@ def _is_evictable(pod: Json) -> bool:
 
 
 def _evict(server: Kubernetes, pod: Json) -> bool:
-    """Request a pod's eviction, and return whether it was accepted. A disruption budget may block it."""
+    """Request a pod's eviction, and return whether it was accepted. A PodDisruptionBudget can block it."""
     metadata = {name: pod["metadata"][name] for name in ("name", "namespace")}
     path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/eviction"
     for version in _EVICTION_API_VERSIONS:

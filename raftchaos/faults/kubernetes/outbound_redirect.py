@@ -1,4 +1,4 @@
-"""Redirects the connections that a pod opens to a remote host to a proxy inside the pod.
+"""Redirects a pod's outbound connections to a proxy inside the pod.
 
 The redirect uses NAT, which has two consequences. Connections that predate the rules never reach the proxy, and
 redirected connections break when the rules are deleted. Both kinds are therefore closed, if possible while they are
@@ -31,18 +31,22 @@ KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 """The directory in which the kubelet keeps the volumes of the node's pods."""
 _CERTIFICATE_VOLUME: Final = "volumes/kubernetes.io~empty-dir/raftchaos"
 _PRIORITY_BEFORE_MESH = -150
-_PRIORITY_AFTER_MESH = -50
-"""The chain priorities on either side of a service mesh's NAT rules.
+"""The priority of the chain that runs before a service mesh's NAT rules.
 
-The mesh's sidecar receives a connection before the proxy does, so that the sidecar's policies apply. The proxy's own
-connections must bypass the sidecar.
+This chain makes the proxy's own connections bypass the mesh's sidecar.
+"""
+_PRIORITY_AFTER_MESH = -50
+"""The priority of the redirect chain, which runs after a service mesh's NAT rules.
+
+The mesh's sidecar thus receives a connection before the proxy does, so the sidecar's policies still apply.
 """
 _DRAIN_TIMEOUT_SECONDS: Final = 1.0
 """How long to wait for busy connections to become idle."""
 _EAGER_CLOSE_SECONDS: Final = 0.25
-"""The final part of that wait, in which a connection is closed as soon as it has received a response.
+"""The length of the final part of the wait for idle connections (`_DRAIN_TIMEOUT_SECONDS`).
 
-Earlier in the wait, a longer silence is required, so that a short pause in a stream does not count as idleness.
+In this part, a connection is closed as soon as it has received a response. Before it, a connection is closed only after
+a period of silence, so that a short pause in a stream is not mistaken for idleness.
 """
 _POLL_SECONDS: Final = 0.02
 
@@ -57,7 +61,10 @@ class OutboundCalls:
     addresses: Collection[Network]
     """The addresses of the host, as resolved on the node."""
     certificates: dict[str, bytes] = field(repr=False)
-    """The keys and certificates that the pod trusts for the host. Without any, TLS is passed through."""
+    """The certificate and key files with which the proxy terminates TLS for the host, by file name.
+
+    The pod trusts these certificates. If there are none, the proxy relays TLS without decrypting it.
+    """
     closing_task: asyncio.Task[None] | None = None
     """The task that closes the connections which predate the redirect."""
     counters: dict[str, int] = field(default_factory=dict)
@@ -71,16 +78,19 @@ def certificate_volume(pod: Pod) -> Path:
 
 def add_rules(builder: NftScriptBuilder, port: int, proxy_port: int) -> None:
     """Add rules that redirect new connections for `port` of any remote host to the local `proxy_port`."""
+    # The chain `pass` translates the proxy's own connections to their unchanged destination, so that the mesh's NAT
+    # rules skip them. The chain `turn` redirects the pod's connections until the set `live` expires.
     bypass_mesh = [f"meta mark {PROXY_SOCKET_MARK} dnat {family} to {family} daddr" for family in ("ip", "ip6")]
     builder.add_chain("pass", bypass_mesh, base_chain_spec("nat", "output", _PRIORITY_BEFORE_MESH))
-    # Match only SYN packets. If connection tracking was off until now, the kernel considers existing connections new.
+    # Match only SYN packets, so that existing connections are not redirected. If connection tracking was off until now,
+    # the kernel would otherwise treat them as new.
     new_connection = f'oifname != "lo" tcp dport {port} tcp flags & (syn | ack) == syn'
     redirect = f"meta nfproto @{builder.qualified_name('live')} {new_connection} redirect to :{proxy_port}"
     builder.add_chain("turn", [redirect], base_chain_spec("nat", "output", _PRIORITY_AFTER_MESH))
 
 
 async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket]:
-    """Return a pod's established connections to a port of remote hosts. Raises `InjectionFailed`."""
+    """Return a pod's established connections to `port` on any remote host. Raises `InjectionFailed`."""
     try:
         return await run_blocking(network_netns.call_in, netns, partial(_outbound_connections, port))
     except (CommandError, NamespaceGoneError) as error:
@@ -88,36 +98,44 @@ async def existing_connections(netns: NetNamespace, port: int) -> list[TcpSocket
 
 
 def _outbound_connections(port: int) -> list[TcpSocket]:
-    remote = (
+    remote_connections = (
         connection
         for connection in sock_diag.list_established()
         if connection.remote.address != connection.local.address
     )
-    return [connection for connection in remote if connection.remote.port == port and not connection.is_proxy_socket]
+    return [
+        connection
+        for connection in remote_connections
+        if connection.remote.port == port and not connection.is_proxy_socket
+    ]
 
 
 async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, existing: Collection[TcpSocket]) -> None:
-    """Close the existing connections to the host's known addresses.
+    """Close the connections in `existing` that go to a known address of `calls.host`.
 
     Connections to other addresses stay open and are counted as `escaped`, because the host name for which they were
     opened is unknown.
     """
-    to_host = [
+    connections_to_host = [
         connection
         for connection in existing
         if any(connection.remote.address in network for network in calls.addresses)
     ]
-    calls.counters["escaped"] = len(existing) - len(to_host)
-    still_open = await _close_when_idle(netns, to_host, port)
+    calls.counters["escaped"] = len(existing) - len(connections_to_host)
+    still_open = await _close_when_idle(netns, connections_to_host, port)
     calls.counters = {
         "escaped": calls.counters["escaped"] + len(still_open),
-        "closed_before": len(to_host) - len(still_open),
+        "closed_before": len(connections_to_host) - len(still_open),
     }
 
 
 async def close_redirected(netns: NetNamespace, port: int) -> dict[str, int]:
-    """Close all redirected connections to a port. Those that never become idle are counted as `cut_at_end`."""
-    with contextlib.suppress(CommandError, NamespaceGoneError):  # The caller must still delete the rules.
+    """Close all redirected connections to a port, and return the counters.
+
+    Connections that do not become idle in time are reset anyway, and are counted as `cut_at_end`.
+    """
+    # Ignore errors, so that the caller still deletes the rules.
+    with contextlib.suppress(CommandError, NamespaceGoneError):
         redirected = await run_blocking(network_netns.call_in, netns, partial(sock_diag.list_proxied, port))
         busy = await _close_when_idle(netns, redirected, port)
         if cut_count := await run_blocking(network_netns.call_in, netns, partial(sock_diag.close, busy)):

@@ -1,9 +1,10 @@
 """The base class of faults that patch fields of a Kubernetes resource and later restore them.
 
-An *injection* is one fault on one target. Its *undo step* is plain data that lets the *reaper*, a watchdog process,
-restore the resource. The step is also stored in a ConfigMap, the *remote journal*, in case this node is lost. The
-counter `touched` is the number of resources that the fault changed. The *peer* is the raftchaos daemon that runs this
-code.
+The *peer* is the raftchaos daemon that runs this code. An *injection* is one fault on one target. Its *undo step* is
+plain data that lets the *reaper*, a watchdog process, restore the resource. The step is also stored in a ConfigMap, so
+that another peer can restore the resource if this node is lost. These ConfigMaps form the *remote journal*.
+
+The counter `touched` is the number of resources that the fault changed.
 """
 
 from __future__ import annotations
@@ -59,6 +60,7 @@ class PatchFault(CatalogueFault[P], Generic[P]):
     """A fault that patches resources. Subclasses implement `plan_changes`."""
 
     ends_targets = True
+    """A patch can stop pods on purpose, so the fault is not injected again into their replacements."""
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalogue, parameters, host)
@@ -72,7 +74,11 @@ class PatchFault(CatalogueFault[P], Generic[P]):
         """Yield each target with the change to apply to it. Raises `Refused` or `ApiServerFailed`."""
 
     def unsupported_reason(self) -> str | None:
-        """Require a peer on a Kubernetes node, since only its service account may patch resources."""
+        """Return why the fault is unavailable, or None if it is available.
+
+        The peer must run on a Kubernetes node, because only then does it have a service account that may patch
+        resources.
+        """
         return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
@@ -84,7 +90,7 @@ class PatchFault(CatalogueFault[P], Generic[P]):
         return tuple(sorted(changes))
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that restores the resource and then deletes its record from the remote journal."""
+        """Return the step that restores the resource and then deletes the step's ConfigMap from the remote journal."""
         change = self._resolved[target]
         step = {
             "do": "kubernetes.revert",

@@ -35,16 +35,22 @@ class _ResolvedPod(NamedTuple):
 
 
 class PodKill(CatalogueFault[PodKillParameters]):
-    """A one-shot fault on targets `pod:<namespace>/<name>`. Each repetition deletes a random sibling."""
+    """A one-shot fault that deletes a pod. A target is `pod:<namespace>/<name>`.
+
+    Once the pod is gone, each further repetition deletes a random sibling.
+    """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, PodKillParameters, host)
         self._resolved: TargetCache[_ResolvedPod] = TargetCache()
         self._kills: dict[tuple[str, str], tuple[int, int]] = {}
-        """By key and target: the number of repetitions so far, and the number of pods that the last one deleted."""
+        """For each injection, the number of repetitions so far and the number of pods deleted by the latest one."""
 
     def unsupported_reason(self) -> str | None:
-        """Require raftchaos to run on a Kubernetes node, since only that service account may delete pods."""
+        """Return why the fault is unavailable, or None if it is available.
+
+        raftchaos must run on a Kubernetes node, because only then does it have a service account that may delete pods.
+        """
         return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
@@ -69,13 +75,16 @@ class PodKill(CatalogueFault[PodKillParameters]):
         pod, metadata, _ = self._resolved[target]
         grace_seconds = parameters.grace_seconds
         try:
-            deleted = await run_blocking(_delete_pod, pod, metadata, grace_seconds, f"{seed}/{repetitions}")
+            deleted_count = await run_blocking(_delete_pod, pod, metadata, grace_seconds, f"{seed}/{repetitions}")
         except ApiServerFailed as error:
             raise InjectionFailed(f"{target} cannot be deleted: {error}") from None
-        self._kills[key, target] = repetitions + 1, deleted
+        self._kills[key, target] = repetitions + 1, deleted_count
 
     async def has_targets_down(self, key: str) -> bool:
-        """Return whether fewer siblings are ready than before. A pod without a controller never recovers."""
+        """Return whether any target and its siblings have fewer ready pods than before the fault.
+
+        For a deleted pod without a controller, the result stays True, because nothing replaces the pod.
+        """
         return await asyncio.to_thread(
             _any_below_ready_count, [self._resolved[target] for kill_key, target in self._kills if kill_key == key]
         )
@@ -100,14 +109,14 @@ def _delete_pod(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) 
     pods_path = f"/api/v1/namespaces/{pod.namespace}/pods"
     namespace_consent = consent_annotation(server.get(f"/api/v1/namespaces/{pod.namespace}"))
     candidates = [
-        listed["metadata"]
-        for listed in server.get(pods_path)["items"]
-        if _is_candidate(listed, metadata, namespace_consent)
+        listed_pod["metadata"]
+        for listed_pod in server.get(pods_path)["items"]
+        if _is_candidate(listed_pod, metadata, namespace_consent)
     ]
-    original = [candidate for candidate in candidates if candidate["uid"] == pod.uid]
+    target_matches = [candidate for candidate in candidates if candidate["uid"] == pod.uid]
     if not candidates:
         return 0  # The pod is being replaced, and the next repetition will find its successor.
-    victim = original[0] if original else random.Random(seed).choice(candidates)
+    victim = target_matches[0] if target_matches else random.Random(seed).choice(candidates)
     options: Json = {"preconditions": {"uid": victim["uid"]}}
     if grace_seconds is not None:
         options["gracePeriodSeconds"] = grace_seconds
@@ -121,7 +130,11 @@ def _delete_pod(pod: Pod, metadata: Json, grace_seconds: int | None, seed: str) 
 
 
 def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
-    """Return whether a pod is the target or a sibling, is not terminating, and allows faults by annotation."""
+    """Return whether `pod` may be deleted for the target that `metadata` describes.
+
+    The pod must be the target or one of its siblings, and must not be terminating. Its annotation must also allow
+    faults. If it has no such annotation, `namespace_consent` (the value of the namespace's annotation) applies.
+    """
     return (
         "deletionTimestamp" not in pod["metadata"]
         and consent_annotation(pod, namespace_consent) == "enabled"
@@ -130,6 +143,7 @@ def _is_candidate(pod: Json, metadata: Json, namespace_consent: str) -> bool:
 
 
 def _is_same_or_sibling(pod: Json, metadata: Json) -> bool:
+    """Return whether `pod` is the pod that `metadata` describes, or one of its siblings."""
     pod_metadata = pod["metadata"]
     kind, name = controller_of(metadata)
     is_sibling = (

@@ -1,6 +1,6 @@
 """Measures how long pods are not ready, and how often their containers restart, while they have faults.
 
-The data comes from polling the Kubernetes API. This is best effort: no fault waits for it, and a failed request is
+The data comes from polling the Kubernetes API. Polling is best effort: it never delays a fault, and a failed request is
 skipped.
 
 A *run* is one step of a task on this node, and an *injection* is one of its faults on one target.
@@ -42,16 +42,17 @@ class _PodHistory:
     not_ready_seconds: float = 0.0
     """The total time for which the pod was not ready, up to the last poll."""
     restarts: int = 0
+    """The number of container restarts since the first poll."""
 
     def update(self, health: PodHealth, now: float) -> None:
         """Record the result of a poll."""
-        ready, restarts = health
+        ready, restart_count = health
         if not ready:
             self.not_ready_seconds += now - self.polled_at
         if self.last_restart_count is not None:
-            self.restarts += max(0, restarts - self.last_restart_count)
+            self.restarts += max(0, restart_count - self.last_restart_count)
         self.polled_at = now
-        self.last_restart_count = restarts
+        self.last_restart_count = restart_count
 
 
 @dataclass(slots=True)
@@ -62,14 +63,17 @@ class PodWatcher:
     _runs: dict[str, list[_PodHistory]] = field(default_factory=dict)
 
     def begin(self, run: str, injections: Sequence[Injection], pods: Sequence[Pod]) -> None:
-        """Start watching the pods of a run, unless its faults terminate them on purpose."""
+        """Start watching the pods of a run, unless one of its faults is one-shot or stops pods on purpose."""
         if pods and not any(
             injection.fault.kind == "oneShot" or injection.fault.ends_targets for injection in injections
         ):
             self._runs[run] = [_PodHistory(pod, self.clock.boot()) for pod in pods]
 
     def end(self, run: str) -> dict[str, int]:
-        """Stop watching the pods of a run, and return those of its counters that are not zero."""
+        """Stop watching the pods of a run, and return their total time not ready and their number of restarts.
+
+        Counters that are zero are omitted.
+        """
         histories = self._runs.pop(run, ())
         counts = {
             NOT_READY_MS_COUNTER: round(1000 * sum(history.not_ready_seconds for history in histories)),
@@ -82,7 +86,7 @@ class PodWatcher:
         thread = DedicatedThread("the pod status check")
         while await has_injections.wait():
             await asyncio.sleep(_POLL_SECONDS)
-            for history in [watched for histories in self._runs.values() for watched in histories]:
+            for history in [pod_history for histories in self._runs.values() for pod_history in histories]:
                 try:
                     health = await thread.run(fetch_pod_health, history.pod)
                 except (RaftchaosError, OSError) as error:

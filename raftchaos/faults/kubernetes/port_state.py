@@ -1,4 +1,4 @@
-"""The state of a pod's port that all proxy faults on that port share."""
+"""The state that is shared by all proxy faults on one port of a pod."""
 
 from __future__ import annotations
 
@@ -13,21 +13,25 @@ from raftchaos.model.kubelet_probes import KubeletProbe
 
 @dataclass(slots=True)
 class PodPort:
-    """A port of a pod, with the proxy that intercepts its connections while it has a fault."""
+    """A port of a pod, and the proxy that intercepts the port's connections while a fault is active."""
 
     netns: NetNamespace
     """The network namespace of the pod."""
     port: int
     listener: socket.socket | None = None
+    """The proxy's listening socket, or None while the proxy is not running."""
     reference_count: int = 0
     """The number of faults on the port, including those that are waiting to begin."""
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held while the proxy is opened or closed."""
+    """Held while the proxy is being started or stopped."""
     exempt_probes: tuple[KubeletProbe, ...] = ()
-    """The kubelet's plaintext probes of this port, if the latest experiment exempts probes from faults."""
+    """The kubelet's plaintext health probes of this port, which faults must not affect.
+
+    This is empty if the most recent experiment to target the port does not exempt probes.
+    """
     has_tls_probes: bool = False
-    """Whether some probes that should be exempt use TLS, so that the proxy cannot recognize them."""
+    """Whether some probes that should be exempt use TLS. The proxy cannot recognize those, so faults affect them."""
     outbound_calls: OutboundCalls | None = None
-    """Set if the port belongs to a remote host that the pod calls, rather than to the pod itself."""
+    """The state of the outbound redirect if `port` is on a remote host that the pod calls, and otherwise None."""
     redirecting_keys: set[str] = field(default_factory=set)
-    """The IDs of the faults whose nftables rules currently redirect connections to the proxy."""
+    """The keys (identifiers) of the faults whose nftables rules currently redirect connections to the proxy."""

@@ -23,7 +23,7 @@ class ScaleFault(PatchFault[ScaleParameters]):
     def plan_changes(
         self, server: Kubernetes, parameters: ScaleParameters, node: NodeContext
     ) -> Iterator[tuple[str, ResourceChange]]:
-        """Yield a change of the replica count for the top-level controller of each pod."""
+        """For each pod, yield a change that sets the replica count of the pod's top-level controller."""
         for pod in node.pods:
             kind, name = controller_of(fetch_pod(server, pod)["metadata"])
             if kind == "ReplicaSet":
@@ -41,7 +41,7 @@ class ScaleFault(PatchFault[ScaleParameters]):
                 raise Refused(
                     f"the {kind} {pod.namespace}/{name} already has {replicas} replicas", hint="choose another count"
                 )
-            # Kubernetes omits the field when the count is zero.
+            # Kubernetes omits the field when the count is zero. None stands for an absent field.
             before = {"/spec/replicas": replicas or None}
             after = {"/spec/replicas": parameters.replicas or None}
             yield (

@@ -16,24 +16,27 @@ from raftchaos.faults.network.ruleset import PacketAction, PacketMatch, drop_act
 from raftchaos.model.faults.host.dns_failure import FAULT, DnsFailureParameters
 
 DNS_PORTS: Final = ((53, 53), (853, 853))
-"""DNS (RFC 1035) and DNS over TLS (RFC 7858)."""
+"""The port ranges, as (first, last), of DNS (RFC 1035) and DNS over TLS (RFC 7858)."""
 _HOSTS_FILE: Final = Path("/etc/hosts")
 
 
 class DnsFailure(NftFault[DnsFailureParameters]):
-    """A fault that blocks DNS traffic. Its target is `network:<namespace, interface, servers>`."""
+    """A fault that blocks DNS traffic.
+
+    A target's name starts with `network:` and identifies the network namespace, the interface and the DNS servers.
+    """
 
     def packet_match(self, parameters: DnsFailureParameters, interface: str) -> PacketMatch:
-        """Match incoming responses in the mode `timeout`, and outgoing queries otherwise.
+        """Match incoming responses if the mode is `timeout`, and outgoing queries otherwise.
 
-        For a timeout, responses are dropped rather than queries. The sender would notice that its query was dropped
-        locally, and would give up without waiting.
+        To cause a timeout, the fault drops responses rather than queries. If a query were dropped locally, its sender
+        would notice at once and would give up without waiting.
         """
         is_timeout = parameters.mode == "timeout"
         return PacketMatch(interface, ports=DNS_PORTS, incoming=is_timeout, outgoing=not is_timeout, loopback=True)
 
     def packet_action(self, parameters: DnsFailureParameters) -> PacketAction:
-        """Drop the packets, or reject them as a closed port would."""
+        """Drop the packets if the mode is `timeout`. Otherwise, reject them as a closed port would."""
         return (
             drop_action(parameters.percent)
             if parameters.mode == "timeout"
@@ -47,7 +50,10 @@ class DnsFailure(NftFault[DnsFailureParameters]):
         is_own_namespace: bool,
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
     ) -> None:
-        """Extend the base check: refuse the fault if this raftchaos peer needs DNS to reach other peers."""
+        """Refuse the fault if it would cut this raftchaos daemon off from the other daemons of its cluster.
+
+        In addition to the base class's check, this refuses the fault if the daemon needs DNS to resolve their names.
+        """
         super().check_self_isolation(parameters, packet_match, is_own_namespace, cluster)
         _, named_endpoints = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
         static_names = _HOSTS_FILE.read_text().split() if _HOSTS_FILE.exists() else []

@@ -1,4 +1,4 @@
-"""Resolve the host names of a fault, before it is injected and periodically while it is active."""
+"""Resolves the host names in a fault's parameters, both before the fault is injected and while it is active."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.model.faults.network_base import parse_network
 
-_MAX_ADDRESSES: Final = 1_000  # The limit on the addresses that one active fault accumulates.
+_MAX_ADDRESSES: Final = 1_000  # The most addresses that a `HostWatcher` accumulates for one fault.
 _REFRESH_INTERVAL_SECONDS: Final = 5.0
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,8 @@ async def resolve_name(name: str) -> list[Network]:
 def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
     """Return the addresses of all names, blocking the calling thread. Raises `NotFound`.
 
-    The lookups run in a thread pool so that they can time out. The system's resolver may take half a minute to give up.
+    The system's resolver can take half a minute to give up. The lookups therefore run in a thread pool, which lets this
+    function stop waiting sooner.
     """
     lookups = [(name, _RESOLVER_POOL.submit(socket.getaddrinfo, name, None, type=socket.SOCK_STREAM)) for name in names]
     networks: list[Network] = []
@@ -59,7 +60,7 @@ def resolve_names_blocking(names: Iterable[str]) -> list[Network]:
                 networks += _to_networks(lookup.result(limits.HOST_LOOKUP_TIMEOUT))
             except (OSError, TimeoutError) as error:
                 raise _resolution_error(name, error) from None
-    finally:  # Lookups that are still queued would only delay other callers.
+    finally:  # Cancel the lookups that are still queued, so that they do not delay other callers.
         for _, lookup in lookups:
             lookup.cancel()
     return networks
@@ -97,9 +98,10 @@ async def resolve_endpoints(
 
 
 class HostWatcher:
-    """A background task that periodically resolves an active fault's host names and reports new addresses.
+    """A background task that periodically resolves an active fault's host names.
 
-    Old addresses are kept, because name servers rotate their answers and connections to old addresses stay open.
+    When new addresses appear, it calls `on_change` with the old and the new addresses. Old addresses are kept, because
+    name servers rotate their answers and connections to old addresses stay open.
     """
 
     def __init__(

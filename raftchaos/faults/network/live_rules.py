@@ -1,8 +1,8 @@
-"""Read back from the kernel which of this peer's nftables rules are active. The functions block.
+"""Asks the kernel which of this peer's nftables rules are active. All functions in this module are blocking.
 
-A *peer* is the raftchaos daemon on a node. An *injection* is one fault on one target. Its nftables objects share a
-*name* as their prefix, and have a comment with the fault's type and its *key*, which identifies the fault within its
-task.
+A *peer* is the raftchaos daemon on a node. An *injection* is one fault on one target. The names of an injection's
+nftables objects all start with the same prefix, the *injection name*. An nftables comment records the fault's type and
+its *key*, the ID of the fault within its experiment.
 """
 
 from __future__ import annotations
@@ -18,28 +18,32 @@ from raftchaos.faults.network import netns, nftables, ruleset
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 
 _MAX_NAMESPACES: Final = 32
-"""The most namespaces to scan, since each takes a few milliseconds. Namespaces with known faults come first."""
+"""The maximum number of network namespaces to scan. It is limited because each scan takes a few milliseconds.
+
+The namespaces that are known to have faults are scanned first.
+"""
 
 
 def find_live_injections(table: str, fault: str, in_use: Iterable[NetNamespace]) -> dict[str, str]:
-    """Return the key of each active injection of a fault type, by injection name.
+    """Return a mapping from injection name to key for the active injections of the fault type `fault`.
 
-    The scan covers the peer's own namespace, the namespaces in `in_use`, and the named namespaces.
+    The scan covers the peer's own network namespace, the namespaces in `in_use` (those known to have faults), and the
+    namespaces that were created with `ip netns`.
 
     Raises:
-        HostEnvironmentError: The rules in the peer's own namespace cannot be read.
+        HostEnvironmentError: If the rules in the peer's own namespace cannot be read.
     """
     peer_namespace = netns.own_namespace()
     try:
-        keys = netns.call_in(peer_namespace, partial(_live_keys, table, fault))
+        key_by_name = netns.call_in(peer_namespace, partial(_live_keys, table, fault))
     except (CommandError, NamespaceGoneError) as error:
         raise HostEnvironmentError(f"the rules in nftables cannot be read: {error}") from None
     namespaces = dict.fromkeys([*in_use, *_named_namespaces()])
     for namespace in list(namespaces)[:_MAX_NAMESPACES]:
         if namespace.inode != peer_namespace.inode:
             with contextlib.suppress(CommandError, NamespaceGoneError):
-                keys.update(netns.call_in(namespace, partial(_live_keys, table, fault)))
-    return keys
+                key_by_name.update(netns.call_in(namespace, partial(_live_keys, table, fault)))
+    return key_by_name
 
 
 def _live_keys(table: str, fault: str) -> dict[str, str]:
