@@ -74,7 +74,7 @@ HANDLERS: dict[type[Command], Handler] = {
 
 
 class ApplyOutcome(NamedTuple):
-    """The new state, the result for the proposer, and the events of an applied command."""
+    """The outcome of applying a command: the new state, the result for the command's sender, and the events."""
 
     state: ClusterState
     result: CommandResult
@@ -93,8 +93,8 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
         message = f"the command is from term {command.term}, but the current term is {current_term}"
         return ApplyOutcome(state, results.refuse(results.STALE_TERM, message), ())
     transaction = Transaction(state, context)
-    # A halt (an emergency stop) takes effect on the peers before it reaches the log. The log must therefore record the
-    # halt even if the caller's token has expired in the meantime.
+    # A halt (an emergency stop) takes effect on the nodes before its command reaches the Raft log. The log must
+    # therefore record the halt even if the caller's API token has expired in the meantime.
     refusal = access.check_caller(transaction) if not isinstance(command, commands.Halt) else None
     if refusal is not None:
         return ApplyOutcome(state, refusal, ())

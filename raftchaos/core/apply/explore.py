@@ -1,8 +1,9 @@
 """Handlers for the commands that record the findings of an exploration and end it.
 
-An *exploration* is a task that searches for *weak spots*: minimal sets of faults that break a service. The faults that
-it may try are its *candidates*, and findings refer to them by index. A *global fault* is a candidate that affects all
-requests while it is active. A *run* is the part of the exploration that takes place on one node.
+A *task* is an accepted experiment. An *exploration* is a task that searches for *weak spots*: minimal sets of faults
+that break a service. The faults that the exploration may try are its *candidates*, and findings refer to them by index.
+A *global fault* is a candidate that affects all requests while it is active. `Findings.turn` holds the index of the
+active global fault, or None. A *run* is the part of the exploration that takes place on one node.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from raftchaos.records.record import pack
 
 
 def record_findings(transaction: Transaction, command: commands.RecordFindings) -> CommandResult:
-    """Store the findings of an exploration. The final findings may arrive after its runs have ended."""
+    """Store the findings of an exploration. The final findings may arrive after the exploration's runs have ended."""
     task = transaction.tasks.get(command.id)
     findings = command.findings
     if task is None:
@@ -58,6 +59,7 @@ def _candidate_indexes(findings: Findings) -> Iterator[int]:
         yield from spot.faults
         for compared_set in spot.arms:  # The fault sets that were compared to confirm the weak spot.
             yield from compared_set.faults
+    # `cells` holds the results for single faults and for pairs of faults.
     for tested_set in findings.cells:
         yield from tested_set.faults
     for amplification in findings.strains:  # The faults that multiply the calls to a dependency.
@@ -67,7 +69,10 @@ def _candidate_indexes(findings: Findings) -> Iterator[int]:
 
 
 def end_search(transaction: Transaction, command: commands.EndSearch) -> CommandResult:
-    """End an exploration and revert its faults. The task continues, so that the service's recovery can be evaluated."""
+    """End an exploration's search and revert its faults.
+
+    The task itself continues, so that the service's recovery can be evaluated.
+    """
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)

@@ -17,13 +17,13 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.statuses import TaskStatus
 
-_MAX_LISTED_HALTS = 20  # Results are cached in the replicated state, so they must stay small.
+_MAX_LISTED_HALTS = 20  # Command results are cached in the replicated state, so they must stay small.
 
 
 def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
     """Halt the cluster and begin to end all tasks.
 
-    The command changes nothing if a halt with the same ID is in effect or was lifted.
+    The command changes nothing if a halt with the same ID is in effect or has already been lifted.
     """
     if not 0 < len(command.id.encode()) <= limits.MAX_TASK_ID_LENGTH:
         return results.refuse(results.USAGE, f"invalid halt id, expected 1 to {limits.MAX_TASK_ID_LENGTH} bytes")
@@ -40,8 +40,8 @@ def halt(transaction: Transaction, command: commands.Halt) -> CommandResult:
     transaction.halts.put(command.id, HaltRecord(command.id, reason, origin, transaction.context.wall_ms))
     transaction.emit(EventType.HALTED, {"id": command.id, "reason": reason}, node=origin)
     explanation = Explanation.of(None, HaltRequested(reason))
-    for key in sorted(transaction.tasks):
-        task = transaction.tasks[key]
+    for task_id in sorted(transaction.tasks):
+        task = transaction.tasks[task_id]
         if task.status is not TaskStatus.REVERTING:
             wind_down(transaction, task, command.kind, TaskStatus.HALTED, explanation, run_reasons.HALTED)
     return results.ok(id=command.id)

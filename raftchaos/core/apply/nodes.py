@@ -1,9 +1,11 @@
 """Handlers for the commands that maintain the node registry and record the leader.
 
-An *incarnation* is one start of a peer. Commands about a node's status name the incarnation, so that a late command
-cannot affect a peer that has restarted since. A *run* is one step of an experiment on one node, and it is *live* while
-its faults may be active. A *lease* is the time until which a node may keep faults active without hearing from the
-leader.
+A *peer* is a running instance of raftchaos, and a *node* is the registry's record of a peer. In commands, `directory`
+holds the ID of the peer's data directory. An *incarnation* is a number that identifies one start of a peer. Commands
+about a node's status include the incarnation, so that a late command cannot affect a peer that has since restarted.
+
+A *run* is one step of an experiment on one node, and it is *live* while its faults may be active. A *lease* is the time
+until which a peer may keep faults active without hearing from the leader.
 
 An *incident* is a restart, failure or degraded period of a node. Recent incidents are kept because they may explain why
 a service was unhealthy.
@@ -44,9 +46,9 @@ def leader_started(transaction: Transaction, command: commands.LeaderStarted) ->
 
 
 def admit_node(transaction: Transaction, command: commands.AdmitNode) -> CommandResult:
-    """Bind a node name to a data directory, which must happen before the peer may vote.
+    """Bind a node name to a peer's data directory and to the hash of its public key (`command.key`).
 
-    The node counts as failed until the peer registers.
+    A peer must be admitted before it can vote. Its node has the status `FAILED` until the peer registers.
     """
     problem = _identity_problem(command)
     if not problem and len(command.key) not in (0, _SHA256_HEX_LENGTH):
@@ -157,7 +159,7 @@ def update_proxies(transaction: Transaction, command: commands.UpdateProxies) ->
 
 
 def node_failed(transaction: Transaction, command: commands.NodeFailed) -> CommandResult:
-    """Mark a node as failed and end its runs. Its lease has expired, so its faults are already reverted."""
+    """Mark a node as failed and end its runs. The node's lease has expired, so its faults are already reverted."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return _incarnation_not_found(command.name, command.incarnation)
@@ -168,8 +170,8 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
     _set_status(
         transaction, node, NodeStatus.FAILED, (status_reason,), incidents, failed_index=transaction.context.index
     )
-    for key in sorted(transaction.runs):
-        run = transaction.runs[key]
+    for run_id in sorted(transaction.runs):
+        run = transaction.runs[run_id]
         if run.node != node.name:
             continue
         if run.live:
@@ -192,7 +194,7 @@ def node_active(transaction: Transaction, command: commands.NodeActive) -> Comma
 
 
 def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> CommandResult:
-    """Mark a node as degraded, or as healthy again. A failed node stays failed."""
+    """Mark a node as degraded, or as active again if `command.reasons` is empty. A failed node stays failed."""
     node = transaction.nodes.get(command.name)
     if node is None or node.incarnation != command.incarnation:
         return _incarnation_not_found(command.name, command.incarnation)
@@ -204,8 +206,8 @@ def node_degraded(transaction: Transaction, command: commands.NodeDegraded) -> C
     )
     status = NodeStatus.DEGRADED if status_reasons else NodeStatus.ACTIVE
     if (status, status_reasons) != (node.status, node.reasons):
-        incident = status_reasons[0] if status_reasons else ""
-        incidents = _updated_incidents(node, transaction.context.wall_ms, incident)
+        incident_reason = status_reasons[0] if status_reasons else ""
+        incidents = _updated_incidents(node, transaction.context.wall_ms, incident_reason)
         _set_status(transaction, node, status, status_reasons, incidents)
     return results.ok()
 
@@ -239,10 +241,10 @@ def remove_node(transaction: Transaction, command: commands.RemoveNode) -> Comma
         return results.refuse(results.REFUSED, f"{node.name} is the last node", hint="stop its peer instead")
     transaction.nodes.drop(node.name)
     revoke_node(transaction, node.name, node.data_directory_id)
-    for key in sorted(key for key, run in transaction.unreverted_runs.items() if run.node == node.name):
-        transaction.unreverted_runs.drop(key)
-    for key in sorted(transaction.runs):
-        run = transaction.runs[key]
+    for run_id in sorted(run_id for run_id, run in transaction.unreverted_runs.items() if run.node == node.name):
+        transaction.unreverted_runs.drop(run_id)
+    for run_id in sorted(transaction.runs):
+        run = transaction.runs[run_id]
         if run.node == node.name and run.status is RunStatus.PLANNED:
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NODE_REMOVED)
     transaction.emit(EventType.NODE_REMOVED, {"incarnation": node.incarnation}, node=node.name)
@@ -303,15 +305,18 @@ def _registration_problem(command: commands.RegisterNode) -> str:
 
 
 def _end_earlier_runs(transaction: Transaction, node: Node) -> None:
-    """End the runs of earlier incarnations. A peer registers only after it has reverted their faults."""
-    for key in sorted(transaction.runs):
-        run = transaction.runs[key]
+    """End the runs of a node's earlier incarnations.
+
+    A peer registers only after it has reverted the faults of those runs.
+    """
+    for run_id in sorted(transaction.runs):
+        run = transaction.runs[run_id]
         if run.node == node.name and run.live and run.incarnation < node.incarnation:
             transaction.transition_run(
                 run, transitions.REGISTER, RunStatus.INTERRUPTED, reason=run_reasons.PEER_RESTARTED
             )
-    for key in sorted(key for key, run in transaction.unreverted_runs.items() if run.node == node.name):
-        transaction.unreverted_runs.drop(key)
+    for run_id in sorted(run_id for run_id, run in transaction.unreverted_runs.items() if run.node == node.name):
+        transaction.unreverted_runs.drop(run_id)
 
 
 def _updated_incidents(node: Node, now_ms: int, new_reason: str = "", until_ms: int = 0) -> tuple[NodeIncident, ...]:

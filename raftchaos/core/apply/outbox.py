@@ -1,9 +1,12 @@
 """A transactional outbox, which keeps notices in the replicated state until every receiver has them.
 
-A *notice* is a message about an event that must not be missed, and a *receiver* (or notifier) is an external system
-such as a webhook. Applying a command enqueues its notices. The leader delivers each notice, and then removes it with
-the command `NoticesDelivered`. If the leader dies in between, its successor delivers the notice again, so delivery is
-at least once, always with the same ID. Notices are kept only for the receivers that registered nodes have configured.
+A *notice* is a message about an important event: an emergency stop, a fault that could not be reverted, or the verdict
+of an experiment. A *receiver* is an external system such as a webhook. Node configurations and commands call a receiver
+a `notifier`. Notices are kept only for the receivers that are configured on a registered node.
+
+Applying a command enqueues its notices. The leader delivers each notice, and then removes it with the command
+`NoticesDelivered`. If the leader dies in between, its successor delivers the notice again with the same ID. Each notice
+is therefore delivered at least once.
 """
 
 from __future__ import annotations
@@ -25,12 +28,15 @@ from raftchaos.model.state.runs import RunStatus
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
-    """Return the sorted names of all receivers that these nodes have."""
+    """Return the sorted names of all receivers that are configured on these nodes."""
     return tuple(sorted({name for node in nodes for name in node.notifiers}))
 
 
 def enqueue_notices(transaction: Transaction) -> None:
-    """Add a notice for each important event of a command. A full outbox drops its oldest notices and counts them."""
+    """Add a notice for each important event of a command.
+
+    If the outbox is full, the oldest notices are dropped and counted in `notices_dropped`.
+    """
     if not transaction.events:
         return
     important_events = [(event, kind) for event in transaction.events if (kind := _notice_kind(event)) is not None]
@@ -51,7 +57,7 @@ def enqueue_notices(transaction: Transaction) -> None:
 
 
 def drop_unknown_receivers(transaction: Transaction) -> None:
-    """Stop waiting for receivers that no registered node has anymore."""
+    """Stop waiting for receivers that are no longer configured on any registered node."""
     registered = frozenset(receiver_names(transaction.nodes.values()))
     for notice in list(transaction.notices.values()):
         _set_waiting(transaction, notice, tuple(name for name in notice.pending_receivers if name in registered))
@@ -59,18 +65,19 @@ def drop_unknown_receivers(transaction: Transaction) -> None:
 
 def notices_delivered(transaction: Transaction, command: NoticesDelivered) -> CommandResult:
     """Record that a receiver got these notices, and remove each notice that has reached all receivers."""
-    count = 0
-    for key in command.ids[: limits.MAX_PENDING_NOTICES]:
-        notice = transaction.notices.get(key)
+    delivered_count = 0
+    for notice_id in command.ids[: limits.MAX_PENDING_NOTICES]:
+        notice = transaction.notices.get(notice_id)
         if notice is not None and command.notifier in notice.pending_receivers:
             _set_waiting(
                 transaction, notice, tuple(name for name in notice.pending_receivers if name != command.notifier)
             )
-            count += 1
-    return ok(delivered=count)
+            delivered_count += 1
+    return ok(delivered=delivered_count)
 
 
 def _set_waiting(transaction: Transaction, notice: Notice, waiting: tuple[str, ...]) -> None:
+    """Set the receivers that have yet to get a notice, or remove the notice if there are none."""
     if not waiting:
         transaction.notices.drop(notice.id)
     elif waiting != notice.pending_receivers:
@@ -89,7 +96,8 @@ def _notice_kind(event: Event) -> NoticeKind | None:
 
 def _build_notice(event: Event, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
     data = event.data
-    # The reason in a verdict's event is a sentence of this release, which must stay out of the replicated state.
+    # The reason in a verdict event is generated text whose wording may differ between releases of raftchaos. It is left
+    # out, because the replicated state must be identical on all nodes.
     reason = "" if kind is NoticeKind.VERDICT else str(data["reason"])
     return Notice(
         id=f"{event.index}-{event.number}",

@@ -1,4 +1,4 @@
-"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's peers.
+"""Turns a backup into the initial state of a new cluster, removing everything tied to the old cluster's nodes.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
 faults.
@@ -30,7 +30,7 @@ class RestoredState:
     state: bytes
     """The encoded snapshot."""
     index: int
-    """The snapshot's Raft index, which is one more than that of the saved state."""
+    """The Raft index of the new snapshot, which is one more than the backup's index."""
     ended_tasks: tuple[str, ...]
     """The IDs of the tasks that were unfinished."""
     dropped_nodes: tuple[str, ...]
@@ -40,9 +40,9 @@ class RestoredState:
 def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     """Return the initial state of a new cluster, given a snapshot of an old one.
 
-    All nodes, tokens and CAs are dropped. An unfinished task ends as halted, unless it was already ending with another
-    status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept, and the audit trail
-    continues.
+    All nodes, access tokens and certificate authorities are dropped. An unfinished task ends as halted, unless it was
+    already ending with another status. The finished tasks, the halts in effect and the IDs of earlier tasks are kept.
+    The audit trail continues from the position that the backup records.
 
     Raises:
         ValueError: If the snapshot is invalid.
@@ -59,6 +59,7 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     for name in node_names:
         transaction.nodes.drop(name)
     outbox.drop_unknown_receivers(transaction)
+    # The new cluster has no term and no leader yet.
     transaction.leadership = (0, "", 0)
     transaction.access = Access()
     state = transaction.commit()

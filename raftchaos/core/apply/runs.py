@@ -1,12 +1,15 @@
 """Handlers for the life cycle of a run.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. The leader *plans* the run, and a
-node requests it. The run is *granted* if it fits within the *blast radius*, the limits on simultaneous faults. The node
-then reports the run as *active*, and finally as *finished*, with its *effects*: counters of what each fault did. A
-planned run that cannot take place is *skipped*.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. The leader's *planner* creates the
+run with the status *planned*, and a node then asks to start it. The run is *granted* if it stays within the limits on
+simultaneous faults (the *blast radius*). The node then reports the run as *active*, and finally as *finished*. The
+final report includes the run's *effects*: counters of what each fault did. A planned run that cannot take place is
+*skipped*.
 
-A *slot* is one node's share of a step. If a run has to be repeated, the slot gets another run, and these runs are the
-slot's *attempts*. An *incarnation* is one start of a node's peer.
+A step has one *slot* for each run that it needs. If a run has to be repeated, its slot gets another run, and the runs
+of one slot are its *attempts*. An *incarnation* is a number that identifies one start of raftchaos on a node.
+
+`Task.targets` holds the names of nodes. The `targets` of a run are what its faults affect there, such as proxies.
 """
 
 from __future__ import annotations
@@ -36,7 +39,10 @@ _MAX_QUOTED_NODE_BYTES: Final = 80
 
 
 def plan_runs(transaction: Transaction, command: commands.PlanRuns | commands.OmitRuns) -> CommandResult:
-    """Add the planner's next runs to a task, either all or none. With `OmitRuns`, they are skipped immediately."""
+    """Add the planner's next runs to a task. If any of them is invalid, none is added.
+
+    The runs of an `OmitRuns` command are skipped as soon as they are added, because their step's condition is false.
+    """
     should_skip = isinstance(command, commands.OmitRuns)
     task = transaction.tasks.get(command.task)
     if task is None:
@@ -100,13 +106,14 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
     refusal = _check_start_request(transaction, task, run, command)
     if refusal is not None:
         return refusal
+    # In `ASSIGNED_MODES`, a slot is not tied to one node, so another node can take it over.
     if not command.targets and task.orchestration.mode in ASSIGNED_MODES:
         if run.node != ANY_NODE:  # A run that is offered to any node stays available to the other nodes.
             transaction.transition_run(run, command.kind, RunStatus.SKIPPED, reason=run_reasons.NO_TARGET)
         return results.refuse(results.REFUSED, f"{command.node} has no target for this run; another node must take it")
     wait_reason = blast_radius.BlastRadius(transaction.base).wait_reason(task, run, command.node, command.targets)
     if wait_reason:
-        # Recording the request keeps the planner from skipping a run that a node is waiting for.
+        # Record the time of the request, so that the planner does not skip a run that a node is waiting for.
         waiting_run = replace(
             run, deferred_ms=transaction.context.wall_ms, reason=results.clip(wait_reason, limits.MAX_RUN_REASON_BYTES)
         )
@@ -129,7 +136,10 @@ def start_run(transaction: Transaction, command: commands.StartRun) -> CommandRe
 
 
 def _affected_services(task: Task, command: commands.StartRun) -> tuple[str, ...]:
-    """Return the services affected by the task, including this run, sorted by name and limited in number."""
+    """Return the sorted names of the services that the task affects, including those of the requested run.
+
+    A service is identified by the name of its proxy. At most `MAX_TASK_SERVICES` names are returned.
+    """
     proxies = {
         name.removeprefix(PROXY_TARGET_PREFIX) for name in command.targets if name.startswith(PROXY_TARGET_PREFIX)
     }
@@ -182,7 +192,8 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
         if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
         if status is RunStatus.INTERRUPTED and reason == run_reasons.EXPLORATION_ENDED and run.active_ms:
-            # The runs of a search for weak spots last until the search ends, so this interruption is their normal end.
+            # The task searches for faults that break the service. Its runs last until the search ends, so this
+            # interruption is their normal end.
             status = RunStatus.SUCCEEDED
         transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
         return results.ok()
@@ -231,7 +242,7 @@ def _check_node_capability(node: Node, task: Task, run: Run) -> CommandResult | 
         return results.refuse(
             results.REFUSED, f"{node.name} cannot run the step: {results.join_names(unsupported_reasons, 3)}"
         )
-    # The peer's environment may have changed since the task was submitted.
+    # The node's environment, such as staging or production, may have changed since the task was submitted.
     return next(iter(admission.check_environment({node.name: node}, (node.name,), task.orchestration)), None)
 
 
@@ -262,12 +273,16 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
-    """Return the reported effects, at most one per fault, without negative, overlong or surplus counters."""
+    """Return the reported effects, at most one per fault.
+
+    A counter is dropped if its value is negative, its name is too long, or its effect has too many counters.
+    """
     task = transaction.tasks.get(run.id.task)
     fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
     bounded_effects = []
     for effect in command.effects[:fault_count]:
-        # The counter of affected requests or processes is sorted first, so that the limit never drops it.
+        # `TOUCHED_COUNTER` counts the requests or processes that the fault affected. It is sorted first, so that the
+        # limit on the number of counters never drops it.
         names = sorted(effect, key=lambda name: (name != TOUCHED_COUNTER, name))
         valid_names = [
             name for name in names if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH and effect[name] >= 0
@@ -277,6 +292,7 @@ def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFi
 
 
 def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:
+    """Store effects that were reported after the run had ended, and emit an event with them."""
     updated = replace(run, effects=effects)
     transaction.runs.put(run.id, updated)
     status = str(run.status)
@@ -288,7 +304,7 @@ def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect,
 def _record_late_revert(
     transaction: Transaction, unreverted_run: Run, run: Run | None, command: commands.RunFinished
 ) -> CommandResult:
-    """Record that a failed revert has now succeeded.
+    """Record that a node has now reverted the faults of a run, after an earlier attempt to revert them failed.
 
     The run no longer counts toward the blast radius, but its task stays failed.
     """
@@ -307,7 +323,8 @@ def _parse_run_id(text: str) -> RunId | None:
         run_id = RunId.parse(text)
     except UsageError:
         return None
-    # Only the canonical form is accepted: int() also parses "+1", " 1" and "1_0", and not every integer can be stored.
+    # Accept only the canonical form, because int() also parses "+1", " 1" and "1_0". Limit the length as well, because
+    # the replicated state cannot store arbitrarily large integers.
     return run_id if str(run_id) == text and len(text) <= limits.MAX_REASON_LENGTH else None
 
 

@@ -41,7 +41,8 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
         return results.refuse(
             results.REFUSED, f"there are {len(transaction.schedules)} schedules, which is the maximum"
         )
-    if existing is None and not schedule.next_due_ms:  # An existing schedule may already have had its only firing.
+    # Only a new schedule needs a due time. An existing one may already have had its only firing.
+    if existing is None and not schedule.next_due_ms:
         message = f"the schedule {schedule.name} would never run: its only start time is in the past"
         return results.refuse(results.REFUSED, message, hint="choose a time in the future")
     orchestration = schedule.orchestration
@@ -62,7 +63,7 @@ def save_schedule(transaction: Transaction, command: commands.SaveSchedule) -> C
 
 
 def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule) -> CommandResult:
-    """Suspend a schedule, or resume it on behalf of the caller."""
+    """Suspend or resume a schedule. A caller who resumes a schedule becomes its owner."""
     schedule = transaction.schedules.get(command.name)
     if schedule is None:
         return _schedule_not_found(command.name)
@@ -87,17 +88,20 @@ def fire_schedule(transaction: Transaction, command: commands.FireSchedule) -> C
         return _schedule_not_found(command.name)
     if schedule.suspended or schedule.next_due_ms != command.at_ms:
         return results.refuse(results.CONFLICT, f"the schedule {schedule.name} is not due at {command.at_ms}")
-    # A command with neither a reason nor an experiment only corrects the due time.
+    # A command with neither an experiment (`orchestration`) nor a reason to skip the firing only corrects the due time.
     if not (command.reason or command.orchestration):
         transaction.schedules.put(schedule.name, _rescheduled(transaction, schedule, command.next_ms))
         return results.ok(schedule=schedule.name)
     unfinished_task_ids = [firing.task for firing in schedule.firings if firing.task in transaction.tasks]
     freeze_refusal = admission.check_freezes(transaction.base, transaction.context.wall_ms)
     freeze_reason = str(freeze_refusal["error"]) if freeze_refusal else ""
-    reason = command.reason or _owner_problem(transaction, schedule) or freeze_reason
-    if reason or command.orchestration is None:
+    skip_reason = command.reason or _owner_problem(transaction, schedule) or freeze_reason
+    if skip_reason or command.orchestration is None:
         return _record_firing(
-            transaction, schedule, command, Firing(command.at_ms, reason=results.clip(reason, limits.MAX_REASON_LENGTH))
+            transaction,
+            schedule,
+            command,
+            Firing(command.at_ms, reason=results.clip(skip_reason, limits.MAX_REASON_LENGTH)),
         )
     if unfinished_task_ids and schedule.policy is ConcurrencyPolicy.FORBID:
         return _record_firing(
@@ -172,8 +176,8 @@ def add_freeze(transaction: Transaction, command: commands.AddFreeze) -> Command
     unexpired_count = sum(other.to_ms > transaction.context.wall_ms for other in others)
     if unexpired_count >= limits.MAX_FREEZES:
         return results.refuse(results.REFUSED, f"there are {unexpired_count} freezes, which is the maximum")
-    # A clock that is temporarily ahead makes all freezes look expired. Freezes are therefore evicted by count and not
-    # by time: the one that ends first is dropped once there are twice as many as the limit.
+    # If the clock is temporarily ahead, all freezes look expired, so a freeze is not deleted when it expires. Instead,
+    # when the count reaches 2 * `MAX_FREEZES`, the freeze with the earliest end is deleted.
     if len(others) >= 2 * limits.MAX_FREEZES:
         transaction.freezes.drop(min(others, key=lambda other: (other.to_ms, other.id)).id)
     transaction.freezes.put(freeze.id, replace(freeze, reason=results.clip(freeze.reason, limits.MAX_REASON_LENGTH)))

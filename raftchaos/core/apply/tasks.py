@@ -46,10 +46,10 @@ _FINISHABLE_STATUSES = (TaskStatus.RUNNING, TaskStatus.REVERTING, TaskStatus.REC
 def submit_task(
     transaction: Transaction, command: commands.SubmitTask, schedule: Schedule | None = None
 ) -> CommandResult:
-    """Accept an experiment as a task, or return the task that already has this ID.
+    """Accept an experiment as a task. If a task already has this ID, return `existing_task_result` instead.
 
     Args:
-        schedule: The schedule that starts the task, if any. Its owner counts as the submitter.
+        schedule: The schedule that starts the task, if any. The caller who saved it is recorded as the submitter.
     """
     problem = admission.task_id_problem(command.id)
     if problem:
@@ -87,13 +87,13 @@ def submit_task(
     transaction.emit(EventType.TASK_SUBMITTED, data, task=task.id)
     status = task.status
     if not task.targets:
-        # With `onNoTargets: skip`, there is nothing to wait for.
+        # A task without target nodes is accepted only with `onNoTargets: skip`. It finishes immediately.
         status = finish(transaction, task, command.kind)
     return results.ok(task=task.id, status=str(status), targets=len(task.targets), maxNodes=task.max_nodes)
 
 
 def approve_task(transaction: Transaction, command: commands.ApproveTask) -> CommandResult:
-    """Approve a task. Neither its submitter nor the user on whose behalf it was submitted may do so."""
+    """Approve a task. The approver must be neither its submitter nor the user on whose behalf it was submitted."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -126,7 +126,9 @@ def cancel_task(transaction: Transaction, command: commands.CancelTask) -> Comma
     if task is None:
         return existing_task_result(transaction, command.id) or results.task_not_found(command.id)
     if task.status is TaskStatus.REVERTING:
-        if task.final_status is TaskStatus.ABORTED:  # Canceling an aborted task skips the wait for recovery.
+        # An aborted task normally waits for the service to recover. Setting `recovering_since_ms` marks that wait as
+        # having taken place, so the task skips it.
+        if task.final_status is TaskStatus.ABORTED:
             transaction.tasks.put(
                 task.id, replace(task, recovering_since_ms=task.recovering_since_ms or transaction.context.wall_ms)
             )
@@ -137,7 +139,7 @@ def cancel_task(transaction: Transaction, command: commands.CancelTask) -> Comma
 
 
 def pause_task(transaction: Transaction, command: commands.PauseTask) -> CommandResult:
-    """Revert a task's faults and plan nothing until it is resumed. Its deadline does not move."""
+    """Revert a task's faults, and plan no runs until the task is resumed. The task's deadline is not extended."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -183,7 +185,7 @@ def resume_task(transaction: Transaction, command: commands.ResumeTask) -> Comma
 
 
 def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> CommandResult:
-    """Point a task's next runs at the current pods."""
+    """Update the pods that a task's next runs will target, because Kubernetes has replaced some of them."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -220,6 +222,7 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
 
 
 def _already_ending(task: Task) -> CommandResult:
+    """Return the refusal to pause or resume a task that is about to finish."""
     awaited = "its end hooks" if task.hook_phase is HookAt.END else "its service to recover"
     message = f"the faults of the task {task.id} are already reverted; the task is only waiting for {awaited}"
     if task.final_status is not None:
@@ -242,7 +245,7 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
 
 
 def record_step_evaluation(transaction: Transaction, command: commands.RecordStepEvaluation) -> CommandResult:
-    """Record how the service fared under a step.
+    """Record whether the service survived a step.
 
     A *stage* is one of a series of steps that search for the service's breaking point. If a stage breaks the service,
     the active runs are reverted, but the task continues.
@@ -253,20 +256,21 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     steps = task.orchestration.steps
     if task.status is not TaskStatus.RUNNING or command.step >= len(steps):
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
-    ends_stage = command.survival is Survival.BROKE and steps[command.step].stage is not None
+    should_stop_runs = command.survival is Survival.BROKE and steps[command.step].stage is not None
     runs = transaction.runs_of(task.id)
+    # In a search for faults that break the service, each step tries one `fault_set`.
     if steps[command.step].fault_set:
         runs = [run for run in runs if run.id.step == command.step and run.survival is None]
         task, command = record_evaluated_set(task, runs, command)
-        # The service is unhealthy and its users are affected, so the faults are reverted even if they may not be the
-        # cause.
-        ends_stage = ends_stage or (command.needs_recovery and any(run.live for run in runs))
+        # `needs_recovery` means that the service is unhealthy and its users are affected. Revert the faults in that
+        # case, even if they might not be the cause.
+        should_stop_runs = should_stop_runs or (command.needs_recovery and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
             is_complete = (
                 run.status in (RunStatus.SUCCEEDED, RunStatus.DONE) or run.reason == run_reasons.TARGET_REPLACED
             )
-            reason = run_reasons.STAGE_BROKE_SERVICE if ends_stage and is_complete else run.reason
+            reason = run_reasons.STAGE_BROKE_SERVICE if should_stop_runs and is_complete else run.reason
             transaction.runs.put(run.id, replace(run, survival=command.survival, reason=reason))
     evaluation = replace(
         task.evaluation,
@@ -276,7 +280,7 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
     )
     awaiting_health_since_ms = task.awaiting_health_since_ms
     if command.needs_recovery:
-        # The time to recover counts from the end of the faults, not from this evaluation.
+        # The recovery time is measured from the end of the faults, not from this evaluation.
         now_ms = transaction.context.wall_ms
         faults_ended_ms = max((run.ended_ms or now_ms for run in runs if run.active_ms), default=now_ms)
         awaiting_health_since_ms = max(awaiting_health_since_ms, faults_ended_ms)
@@ -284,13 +288,16 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
         task.id,
         replace(task, evaluation=abridge_evaluation(evaluation), awaiting_health_since_ms=awaiting_health_since_ms),
     )
-    if ends_stage:
+    if should_stop_runs:
         stop_runs(transaction, task.id, command.kind, run_reasons.STAGE_BROKE_SERVICE)
     return results.ok(task=task.id)
 
 
 def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) -> tuple[StoredProbeSummary, ...]:
-    """Return the task's probe summaries, with one more step's counts added to their totals under faults."""
+    """Return the task's probe summaries, with one step's counts added to `counts_during_faults`.
+
+    A *probe* is a repeated check of the service's health.
+    """
     probes = task.evaluation.probes or tuple(
         StoredProbeSummary(probe.name) for probe in task.orchestration.steady_state
     )
@@ -303,7 +310,7 @@ def _add_probe_counts(task: Task, step_counts: tuple[CountsUnderFaults, ...]) ->
 
 
 def call_hooks(transaction: Transaction, command: commands.CallHooks) -> CommandResult:
-    """Mark a task's hooks as due, so that a node calls them."""
+    """Mark a task's start hooks or end hooks (`command.at`) as due, so that a node calls them."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -351,7 +358,7 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
         return results.refuse(
             results.HALTED, f"the cluster is halted, so the task {task.id} ends without waiting for recovery"
         )
-    # Skipped steps do not extend the time to recover.
+    # The recovery time is measured from the end of the last run that became active. Skipped runs are ignored.
     end_times_ms = (run.ended_ms for run in progress.runs if run.active_ms)
     faults_ended_ms = max(end_times_ms, default=progress.last_ended_ms) or transaction.context.wall_ms
     transaction.transition_task(
@@ -365,7 +372,7 @@ def watch_recovery(transaction: Transaction, command: commands.WatchRecovery) ->
 
 
 def finish_task(transaction: Transaction, command: commands.FinishTask) -> CommandResult:
-    """Give a task whose runs have all ended its final status and verdict, and move it to the history."""
+    """Give a task its final status and verdict, and move it to the history. All its runs must have ended."""
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
@@ -413,7 +420,8 @@ def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> N
 def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
     """Move a task whose runs have all ended to the history, and return its final status."""
     progress = Progress(task, transaction.runs_of(task.id))
-    # A search for weak spots may be canceled or halted before the leader has recorded its last findings.
+    # A sequential exploration tries one set of faults after another. It may be canceled or halted before the leader has
+    # recorded its last findings, so compute them here.
     if task.orchestration.is_sequential_exploration:
         task = replace(task, exploration_progress=replace(task.exploration_progress, findings=findings_of(progress)))
         progress = Progress(task, progress.runs)
@@ -437,17 +445,17 @@ def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluat
     for run in progress.runs:
         transaction.runs.drop(run.id)
     outcome = str(conclusion.verdict) if conclusion.status is TaskStatus.COMPLETED else str(conclusion.status)
-    key = f"{outcome}/{task.orchestration.mode}"
-    transaction.outcome_counts.put(key, transaction.outcome_counts.get(key, 0) + 1)
+    outcome_key = f"{outcome}/{task.orchestration.mode}"
+    transaction.outcome_counts.put(outcome_key, transaction.outcome_counts.get(outcome_key, 0) + 1)
     _trim_history(transaction)
     return conclusion.status
 
 
 def _trim_history(transaction: Transaction) -> None:
     while len(transaction.finished_tasks) > limits.MAX_FINISHED_TASKS:
-        oldest = next(iter(transaction.finished_tasks))
-        transaction.finished_tasks.drop(oldest)
-        transaction.retired_task_hashes.put(task_summary.hash_task_id(oldest), None)
+        oldest_task_id = next(iter(transaction.finished_tasks))
+        transaction.finished_tasks.drop(oldest_task_id)
+        transaction.retired_task_hashes.put(task_summary.hash_task_id(oldest_task_id), None)
     while len(transaction.retired_task_hashes) > limits.MAX_RETIRED_TASK_IDS:
         transaction.retired_task_hashes.drop(next(iter(transaction.retired_task_hashes)))
 

@@ -1,6 +1,8 @@
 """A transaction on the replicated state, which collects the changes and events of one command.
 
-The previous state is never modified. Each of its dicts is copied when the command first changes it.
+The previous state is never modified. Each of its dicts is copied when the command first changes that dict.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ class EntryContext(Struct, frozen=True):
     term: int
     """The term of that leader."""
     caller: Caller | None = None
-    """The caller that sent the command, or None if a peer issued it on its own."""
+    """The API caller that sent the command, or None if raftchaos issued the command itself."""
 
 
 class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
@@ -83,7 +85,7 @@ class CopyOnWriteDict(Mapping[K, V], Generic[K, V]):
 class Transaction:
     """The changes of one command. `base` is the state before the command, and `commit` returns the new state.
 
-    Each table mirrors the field of the same name in `ClusterState`.
+    The `CopyOnWriteDict` attributes are called *tables*. Each wraps the dict of the same name in `ClusterState`.
     """
 
     nodes: CopyOnWriteDict[str, Node]
@@ -96,13 +98,16 @@ class Transaction:
     unreverted_runs: CopyOnWriteDict[RunId, Run]
     """The runs whose faults could not be reverted."""
     halts: CopyOnWriteDict[str, HaltRecord]
+    """The emergency stops that are in effect."""
     lifted_halts: CopyOnWriteDict[str, None]
     """The IDs of recently lifted halts."""
     outcome_counts: CopyOnWriteDict[str, int]
-    """The number of finished tasks by outcome and mode."""
+    """The number of finished tasks for each combination of outcome and coordination mode."""
     notices: CopyOnWriteDict[str, Notice]
+    """The notifications that have yet to be delivered."""
     schedules: CopyOnWriteDict[str, Schedule]
     freezes: CopyOnWriteDict[str, Freeze]
+    """The periods during which no task is accepted."""
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:
         self.base = base
@@ -125,7 +130,7 @@ class Transaction:
             return table
 
     def emit(self, kind: EventType, data: dict[str, Any], *, task: str = "", run: str = "", node: str = "") -> None:
-        """Record an event of this command, together with its caller."""
+        """Record an event of this command. If the command has a caller, it is added to the event's data as `by`."""
         number = len(self.events)
         if self.context.caller is not None:
             data = {**data, "by": to_plain(self.context.caller)}
@@ -152,7 +157,8 @@ class Transaction:
             changes["reason"] = clip(changes["reason"], limits.MAX_RUN_REASON_BYTES)
         updated = replace(run, status=status, **changes)
         if updated.ended:
-            # Targets matter only while faults may be active, and dropping them keeps an ended run small.
+            # The targets of a run's faults matter only while the faults may be active. Dropping the targets keeps an
+            # ended run small.
             targets = updated.targets if status is RunStatus.REVERT_FAILED else ()
             updated = replace(updated, ended_ms=self.context.wall_ms, targets=targets)
         self.runs.put(run.id, updated)
@@ -203,4 +209,4 @@ class Transaction:
 TABLE_NAMES: Final = frozenset(
     name for name, kind in Transaction.__annotations__.items() if kind.startswith(CopyOnWriteDict.__name__)
 )
-"""The names of the dicts of the state that a transaction wraps on first use."""
+"""The attribute names of the tables of `Transaction`."""

@@ -1,15 +1,17 @@
-"""Evaluate the assertions of a task. The leader does so at the end of the task, from the samples of the nodes.
+"""Evaluate the assertions of a task. The leader does so at the end of the task, using the samples that nodes send.
 
-A *task* is an accepted experiment, and an *assertion* is a claim about how the service behaves during that task. It has
-a `kind`, a `threshold`, and a `subject`: a probe, a proxy, or a *load* (requests that raftchaos generates). An
-assertion without enough data remains undecided. The *baseline* is the time before the first fault.
+A *task* is an accepted experiment, and an *assertion* is a claim about how the service behaves during that task. An
+assertion has a `kind`, a `threshold` and a `subject`. The subject is a proxy, a *probe* (a repeated check of the
+service) or a *load* (requests that raftchaos generates). An assertion without enough data remains undecided. The
+*baseline* is the time before the first fault.
 
 The samples for an assertion about a proxy count the requests and connections that clients started in each second (see
 `raftchaos.core.evaluation.retry_analysis`). The samples for an assertion about anomalies come from each node's
-*analyst*, the process that detects anomalies. Each gives the time up to which the analyst has examined the metrics, and
-the number of unexplained anomalies since the first fault.
+*analyst*, the process that detects anomalies in metrics. Such a sample gives the time up to which the analyst has
+examined the metrics, and the number of unexplained anomalies since the first fault.
 
-A *write audit* (`AssertionKind.LEDGER`) checks that a load's confirmed writes can still be read after the faults.
+A *write audit* (`AssertionKind.LEDGER`) checks that a load's writes can still be read after the faults if the service
+acknowledged them.
 """
 
 from __future__ import annotations
@@ -62,7 +64,8 @@ class AssertionEvaluator:
             if assertion.kind is AssertionKind.DETECTS
         }
         self._probe_indexes = probe_indexes
-        # If the task sends requests of its own, the traffic before its submission is not comparable: it lacks them.
+        # If the task has a load, ignore the traffic from before the task's submission. That traffic lacks the load's
+        # requests, so it is not comparable.
         rates_since_ms = submitted_ms if orchestration.load else 0
         self._request_rates = {
             index: RequestRateSeries(assertion.subject, rates_since_ms)
@@ -75,7 +78,7 @@ class AssertionEvaluator:
             if assertion.kind is AssertionKind.LEDGER
         }
         self._analyst_samples: dict[str, ProbeSample] = {}  # The latest sample of each node.
-        self._waiting_since_ms = 0  # The start of the wait for the baseline.
+        self._waiting_since_ms = 0  # When the task began to wait for enough baseline data.
 
     def on_sample(self, node: str, task_sample: TaskSample) -> None:
         """Record a sample that a node took for this task."""
@@ -90,7 +93,7 @@ class AssertionEvaluator:
                 self._analyst_samples[node] = task_sample.sample
 
     def on_pause(self, now_ms: int) -> None:
-        """Restart the wait for the baseline, because no requests are expected while the task is paused."""
+        """Restart the timeout for baseline data, because no requests are expected while the task is paused."""
         self._waiting_since_ms = now_ms
 
     def baseline_statuses(self, now_ms: int) -> list[SloStatus]:
@@ -119,7 +122,7 @@ class AssertionEvaluator:
         probe_summaries: Collection[StoredProbeSummary],
         recovery_statuses: Mapping[str, SloStatus],
     ) -> tuple[StoredAssertionResult, ...]:
-        """Return the result of each assertion, in the order of the document.
+        """Return the result of each assertion, in the order in which the experiment lists them.
 
         Args:
             period: The time in which the faults were active.
@@ -162,13 +165,13 @@ class AssertionEvaluator:
     def _evaluate_anomalies(
         self, assertion: ResolvedAssertion, period: FaultPeriod, nodes: Collection[str]
     ) -> AssertionFinding:
-        # An analyst reports its unexplained anomalies as the bad count of the sample.
+        # A sample's counts are (total, bad) pairs. An analyst puts its number of unexplained anomalies in `bad`.
         count_pairs = [sample.counts[0] for sample in self._analyst_samples.values()]
-        count = sum(unexplained for _, unexplained in count_pairs)
+        anomaly_count = sum(unexplained for _, unexplained in count_pairs)
         examples = ((sample.failure, node) for node, sample in self._analyst_samples.items() if sample.failure)
         example, example_node = next(examples, (None, ""))
-        anomalies = UnexplainedAnomalies(count, assertion.threshold, example, example_node)
-        if count > assertion.threshold:
+        anomalies = UnexplainedAnomalies(anomaly_count, assertion.threshold, example, example_node)
+        if anomaly_count > assertion.threshold:
             return AssertionFinding(anomalies, False)
         if lagging_nodes := self._lagging_nodes(period.end_ms, nodes):
             return AssertionFinding(AnomaliesNotReported(min(lagging_nodes)))
@@ -180,6 +183,7 @@ def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -
     total = summary.counts_during_faults.asked  # The number of requests.
     if not total:
         return AssertionFinding(NoAnswersDuringFaults(assertion.subject))
+    # `bad` is the number of requests that failed or were too slow.
     good = total - summary.counts_during_faults.bad
     return AssertionFinding(
         GoodAnswerShare(assertion.subject, total, good / total, assertion.threshold),
@@ -202,7 +206,10 @@ def _evaluate_recovers(assertion: ResolvedAssertion, period: FaultPeriod, status
 
 
 class _ProbeTransitions:
-    """The times at which a probe changed between good, bad and unknown on each node."""
+    """The times at which a probe's state changed on each node.
+
+    The state is good if the probe passed, bad if it failed, and unknown if it could not be run.
+    """
 
     def __init__(self) -> None:
         self._by_node: dict[str, list[tuple[int, str]]] = {}
@@ -221,7 +228,7 @@ class _ProbeTransitions:
             transitions.append((sample.at_ms, state))
 
     def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:
-        """Evaluate whether the probe, acting as an alarm, failed soon enough after the first fault began."""
+        """Evaluate whether the probe detected the faults, by failing soon enough after the first fault began."""
         if _BAD in self._states_at(period.start_ms):
             return AssertionFinding(AlarmBeforeFaults(assertion.subject))
         first_alarm_ms = min(

@@ -1,9 +1,10 @@
 """Find the strength at which a fault breaks a service, by exponential search followed by bisection.
 
 The *stages* of a search are consecutive steps of the experiment, in order of increasing strength. They share
-`stage.search_name`, the name of the step that they were generated from. The weakest stage runs first. The distance to
-the next stage that is tried (the *stride*) then doubles until a stage breaks the service. Finally, the range between
-the strongest survived stage and the weakest breaking stage is halved until the two are adjacent.
+`stage.search_name`, the name of the step that they were generated from. The weakest stage runs first. The distance from
+one tried stage to the next (the *stride*) then doubles until a stage breaks the service. Finally, the search bisects
+the range between the strongest stage that the service survived and the weakest stage that broke it, until the two are
+adjacent.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ def next_stage(survivals: Sequence[Survival | None]) -> int | None:
 
 
 def max_stages_run(stage_count: int) -> int:
-    """Return how many of its `stage_count` stages a search runs in the worst case."""
+    """Return how many stages run in the worst case, for a search with `stage_count` stages."""
 
     def stages_run(first_breaking: int) -> int:
         survivals: list[Survival | None] = [None] * stage_count
@@ -64,14 +65,16 @@ def max_stages_run(stage_count: int) -> int:
 
 
 def step_order(progress: Progress) -> Iterator[int]:
-    """Yield the indexes of a task's steps in the order in which they run.
+    """Yield the indexes of an experiment's steps in the order in which they run.
 
-    The caller must not advance the iterator until the step that it last yielded has finished.
+    The next stage of a search depends on the results so far. The caller must therefore wait for each yielded step to
+    finish before advancing the iterator.
     """
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):
         end = search_end(steps, index)
+        # A search is not run if its step has a condition that was false.
         if steps[index].stage is None or progress.condition_held(index) is False:
             yield index
         else:
@@ -81,7 +84,10 @@ def step_order(progress: Progress) -> Iterator[int]:
 
 
 def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
-    """Return the index after the last stage of the search at `first`, or `first + 1` for an ordinary step."""
+    """Return the index just past the last stage of the search that includes step `first`.
+
+    If that step is not part of a search, return `first + 1`.
+    """
     stage = steps[first].stage
     end = first + 1
     while (
@@ -95,7 +101,7 @@ def search_end(steps: Sequence[ResolvedStep], first: int) -> int:
 
 
 def stage_results(progress: Progress, first: int, end: int) -> list[Survival | None]:
-    """Return the result of each stage from `first` up to `end`, with None for stages that are not evaluated."""
+    """Return the result of each stage in `range(first, end)`, with None for stages that have no result yet."""
     return [_survival(progress, index) for index in range(first, end)]
 
 
@@ -106,7 +112,11 @@ def is_superseded_stage(progress: Progress, step: int) -> bool:
 
 
 def breaking_points(progress: Progress) -> Iterator[tuple[BreakingPoint, Bracket]]:
-    """Yield the result of each search of a task, as values of its parameter and as indexes of its stages."""
+    """Yield the result of each search in an experiment, in two forms.
+
+    The `BreakingPoint` holds values of the fault parameter that the search varies. The `Bracket` holds the indexes of
+    the corresponding stages.
+    """
     steps = progress.task.orchestration.steps
     index = 0
     while index < len(steps):

@@ -3,14 +3,14 @@
 A *breach* is a violation of an objective, a *task* is an accepted experiment, and a *run* is one step of a task on one
 node. A breach with a confounder proves nothing about the service. These events are confounders:
 
-- The raftchaos process on a node (the *peer*) restarted.
-- A node was lost, drained or removed, or never started its run.
+- A node was *absent*: its raftchaos process (the *peer*) restarted, it was lost, drained or removed, or it never
+  started its run.
 - A target node was overloaded, unless the experiment's own faults may have caused the overload.
-- Pods became unready because a fault hit the kubelet's probes.
+- Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active.
 
-A response that was late because the probing machine was busy is not handled here, because `raftchaos.probes.runner`
-already reports it as unknown.
+A response can also be late because the machine that measures it is busy. This module ignores that case, because
+`raftchaos.probes.runner` already reports the result of such a measurement as unknown.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ _ABSENCE_REASONS: Final = frozenset(
 )
 """The values of `Run.reason` that indicate an absent node."""
 _NOTICEABLE_UNREADY_MS: Final = 1000
-"""Pods that were unready for less than this count as always ready."""
+"""A pod that was unready for less than this time is treated as if it had stayed ready."""
 _AFTEREFFECT_MS: Final = 10_000
 """The time for which a fault may still affect a service after it has ended."""
 
@@ -79,8 +79,9 @@ def find_confounder(
 def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit | None:
     """Return the evidence that a proxy fault also hit the kubelet's probes and took pods out of service, or None.
 
-    A proxy cannot recognize and exempt probes that use TLS. Clients then encounter missing pods instead of the intended
-    fault, so the step proves nothing even if no objective was breached.
+    A proxy normally exempts the kubelet's probes from faults, but it cannot recognize probes that use TLS. If those
+    probes fail, clients encounter missing pods instead of the intended fault. The step then proves nothing, even if no
+    objective was breached.
     """
     for run in runs:
         step = task.orchestration.steps[run.id.step]
@@ -99,7 +100,10 @@ def find_kubelet_probes_hit(task: Task, runs: Iterable[Run]) -> KubeletProbesHit
 
 
 def _node_event(event: str, node: str, at_ms: int, runs: Iterable[Run]) -> NodeAbsent | NodeUnhealthy:
-    """Return the confounder for a node's absence or problem, with its time relative to the first active run."""
+    """Return the confounder for a node that was absent or unhealthy for the reason given in `event`.
+
+    The confounder's time is relative to the moment at which the first of the runs became active.
+    """
     began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     after_ms = max(at_ms - began_ms, 0) if began_ms else None
     if event in _ABSENCE_REASONS:
@@ -119,15 +123,19 @@ def _interrupted_runs(runs: Iterable[Run], since_ms: int, until_ms: int) -> Iter
 def _node_problems(
     state: ClusterState, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int
 ) -> Iterator[Confounder]:
-    """Yield the problems of the task's target nodes, and the absences of any node whose proxies were in use."""
-    began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
+    """Yield a confounder for each incident of a node that could explain a breach in the given period.
+
+    An *incident* is a period in which a node was absent or unhealthy. On the task's target nodes, both kinds are
+    considered. On other nodes, only absences are considered, and only if clients were using the node's proxies.
+    """
+    faults_began_ms = min((run.active_ms for run in runs if run.active_ms), default=0)
     for name, node in sorted(state.nodes.items()):
         for incident in node.incidents:
             began_afterward = incident.since_ms > until_ms + _DETECTION_DELAY_MS.get(incident.reason, 0)
             ended_before = 0 < incident.until_ms < since_ms
-            # A problem that began before the faults cannot explain the breach, because the service was healthy despite
-            # that problem.
-            if began_afterward or ended_before or incident.since_ms < began_ms:
+            # An incident that began before the faults cannot explain the breach, because the service was healthy
+            # despite that incident.
+            if began_afterward or ended_before or incident.since_ms < faults_began_ms:
                 continue
             is_target = name in task.targets
             if incident.reason in _ABSENCE_REASONS:
@@ -160,7 +168,9 @@ class _FinishedTaskFields(Struct, rename="camel"):
     started_ms: Count
     ended_ms: Count
     recovering_ms: Count = 0
+    """The time at which the last fault was reverted, or 0 if the task did not wait for the service to recover."""
     services: tuple[str, ...] = ()
+    """The services that the task's faults targeted."""
     exploration: Exploration | None = None
 
 
@@ -175,7 +185,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
-        # A survey (`look_only`) only observes traffic, and injects no faults.
+        # An exploration normally searches for harmful faults, but with `look_only` it only observes traffic.
         if finished.exploration and finished.exploration.look_only:
             continue
         if (

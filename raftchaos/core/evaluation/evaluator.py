@@ -1,18 +1,25 @@
-"""The leader's evaluation of the steady state of all tasks, based on the samples that the nodes send.
+"""The leader's evaluation of the health of the services under test, based on the samples that the nodes send.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task has three phases: the baseline
-(`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery (`ProbePhase.AFTER`). The *planner*, which decides
-what each task does next, asks the evaluator three questions: whether the task may proceed (`assess_health`), how the
-service fared in a *fault window*, the time in which one step's faults were active (`window_outcome`), and what to
-record about the whole task (`evaluate`, stored in `Task.evaluation`).
+(`ProbePhase.BEFORE`), the faults (`ProbePhase.CHAOS`) and recovery (`ProbePhase.AFTER`). A *fault window* is the time
+in which one step's faults were active. The *planner* decides what each task does next, and asks the evaluator three
+questions:
 
-A *breach* is a violation of a probe's objective, and a *confounder* is an event other than the faults that could
-explain a breach. A *one-shot* fault, such as killing a process, is over at once but has lasting effects. A *load* is a
-stream of requests that raftchaos itself sends to the service.
+- Can the task proceed? (`assess_health`)
+- Did the service survive a fault window? (`window_outcome`)
+- What should be stored in `Task.evaluation` about the whole task? (`evaluate`)
 
-A verdict rests only on time that was observed. In each fault window the service either broke or survived, or the
-outcome is unclear, for example because the step never became active. The outcome is written to the replicated log as
-soon as the step has ended.
+A *probe* is a repeated check of the service, and its results are the *samples*. A task lists its probes in
+`steady_state`. A request is *bad* if it failed or was too slow. A *breach* is a violation of a probe's objective, and a
+*confounder* is an event other than the faults that could explain a breach. A *load* is a stream of requests that
+raftchaos itself sends to the service.
+
+A *one-shot* fault, such as killing a process, is over at once but has lasting effects. A *pulsing* fault is switched on
+and off repeatedly, and each active period is a *pulse*.
+
+A verdict is based only on the time during which the service was observed. In each fault window the service either broke
+or survived, or the outcome is unclear, for example because the step never became active. The outcome is written to the
+replicated log as soon as the step has ended.
 
 Each leader creates a new evaluator for its term. The nodes then send all their samples again, so the new leader reaches
 the same conclusions as the old one. All times are in milliseconds on the clock that timestamps the replicated log.
@@ -84,7 +91,7 @@ MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
 _MIN_ONE_SHOT_MEASUREMENTS: Final = 5
 """The number of measurements to wait for after a one-shot fault. The wait is subject to a timeout."""
 _CONFOUNDER_LOOKBACK_MS: Final = 15_000
-"""How far before the end of the last fault to search for confounders if the start of a breach is unknown."""
+"""How far to look back for confounders if the start of a breach is unknown, measured from the end of the last fault."""
 
 SAMPLE_DELIVERY_SECONDS: Final = 3.0
 """The longest wait for the samples of the nodes to arrive."""
@@ -97,7 +104,7 @@ class HealthAssessment(NamedTuple):
     """The consequences of a service's current health for the planner."""
 
     wait_reason: Observation | FaultsStillActive | None = None
-    """The reason why no fault may begin yet, or None if one may."""
+    """The reason why the next fault must wait, or None if it can begin."""
     breach: Explanation | None = None
     """The reason why the task must end, or None if it may continue."""
     is_decided: bool = True
@@ -126,9 +133,9 @@ class WindowOutcome(NamedTuple):
 
 
 class Evaluator:
-    """The interface through which the planner learns about the service of a task.
+    """The interface through which the planner learns about the service that a task tests.
 
-    This base class has no samples and never reports a problem. Dry runs use it as it is.
+    This base class has no samples and never reports a problem. Dry runs use it directly.
     """
 
     def assess_health(self, task: Task) -> HealthAssessment:
@@ -153,7 +160,7 @@ class Evaluator:
 
 
 def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
-    """Return the phase of a task, and the time from which samples count toward its current health.
+    """Return the phase of a task, and the time from which samples are used to assess the service's current health.
 
     The time between two steps also belongs to `ProbePhase.AFTER`.
     """
@@ -165,7 +172,7 @@ def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
     began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
     if began_with_end_of_run:
         return ProbePhase.AFTER, last_fault_ms(task, runs)
-    # The phase began with the end of a pause.
+    # The phase began when the task was resumed after a pause.
     return ProbePhase.AFTER, since_ms
 
 
@@ -174,7 +181,7 @@ class _TaskMonitor:
 
     def __init__(self, task: Task) -> None:
         orchestration = task.orchestration
-        asserted_shares = {
+        allowed_error_shares = {
             assertion.subject: 1 - assertion.threshold
             for assertion in orchestration.assertions
             if assertion.kind is AssertionKind.HOLDS
@@ -182,7 +189,7 @@ class _TaskMonitor:
         # The traffic probes divide the significance level among them (Bonferroni correction).
         alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
         self.probe_series: list[ProbeSeries] = [
-            series_for(probe, partial(objectives_for, probe, asserted_shares.get(probe.name), alpha))
+            series_for(probe, partial(objectives_for, probe, allowed_error_shares.get(probe.name), alpha))
             for probe in orchestration.steady_state
         ]
         self.assertions = AssertionEvaluator(orchestration, task.submitted_ms)
@@ -194,7 +201,7 @@ class _TaskMonitor:
         """The last time at which the service was healthy while no fault was active."""
 
     def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
-        """Pass a sample to the assertions and to its probe. An index that the task does not have is ignored."""
+        """Pass a sample to the assertions, and to the matching probe series if there is one."""
         self.assertions.on_sample(node, task_sample)
         if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
             self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
@@ -204,7 +211,11 @@ class _TaskMonitor:
         return [series for series in self.probe_series if phase in series.probe.during]
 
     def update(self, now_ms: int, windows: list[FaultWindow], until_ms: int = 0) -> None:
-        """Assign the buffered samples to the windows of the steps, and to the windows derived from them."""
+        """Assign the buffered samples to the steps' fault windows, and to additional windows.
+
+        The additional windows are the pulse views (see `_WindowEvidence`), the time since the first fault, the time
+        since the last one-shot fault, and the combined time of overlapping steps.
+        """
         views = [view for window in windows for view in window.pulse_views]
         all_windows = [
             *windows,
@@ -221,7 +232,11 @@ class _TaskMonitor:
 
 
 class _WindowEvidence:
-    """The results of all probes in one fault window, at one moment."""
+    """The results of all probes in one fault window, at one moment.
+
+    A window with pulsing faults is also evaluated in variants called *pulse views*. If all faults pulse together, the
+    only view includes the time between the pulses. Otherwise, each view covers only the pulses of one fault.
+    """
 
     def __init__(self, monitor: _TaskMonitor, window: FaultWindow, now_ms: int) -> None:
         self._monitor = monitor
@@ -229,8 +244,6 @@ class _WindowEvidence:
         self._now_ms = now_ms
         self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
         self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
-        # Pulsing faults are also evaluated in *views*: variants of the window that include the time between the pulses,
-        # or that cover only one fault's pulses.
         self._views = {
             objective: view
             for view in window.pulse_views
@@ -243,14 +256,17 @@ class _WindowEvidence:
         )
 
     def first_breach(self) -> tuple[Objective, Observation, PulseWindow | None] | None:
-        """Return the first objective that is certainly breached, the evidence, and the pulse view that showed it."""
+        """Return the first objective that is certainly breached, or None.
+
+        The objective is returned with the evidence and, if a pulse view showed the breach, the kind of that view.
+        """
         for objective in [*self._objectives, *self._views]:
             if breach := objective.breach(self._now_ms, has_ended=self._window.has_ended):
                 return objective, breach, self._view_window if objective in self._views else None
         return None
 
     def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
-        """Yield each reason why the service is not certain to have survived the window, which must have ended."""
+        """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
         window = self._window
         window_ms = window.active_duration_ms(window.end_ms)
         for objective in self._objectives:
@@ -262,7 +278,7 @@ class _WindowEvidence:
                 if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
                     yield reason, self._view_window
         if window.is_one_shot:
-            # Evaluate separately the time for which the target of the one-shot fault was down.
+            # Also evaluate, as a window of its own, the time during which the target of the one-shot fault was down.
             for series in self._probe_series:
                 for objective in series.replay(window.until_targets_returned):
                     if window_ms < objective.tolerated_outage_ms:
@@ -293,7 +309,7 @@ class _WindowEvidence:
             or self._outage_continues
             or not all(objective.stats.streak_length for objective in self._objectives)
         ):
-            # The outage may not be over yet, and its length decides the outcome.
+            # The outage might still be in progress, and its length decides the outcome.
             return task.orchestration.recover_within_seconds
         has_few_measurements = any(
             objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
@@ -311,7 +327,7 @@ class SteadyStateEvaluator(Evaluator):
     def __init__(self) -> None:
         self._monitors: dict[str, _TaskMonitor] = {}
         self._clients = {"": ClientTraffic()}
-        """The traffic of each task's loads by task ID, and the traffic through the proxies under the empty string."""
+        """The traffic of each task's loads, keyed by task ID. The key "" holds the traffic through the proxies."""
         self._probe_assignment = ProbeAssignmentCache()
         self._first_update_ms = 0
         self._now_ms = 0
@@ -362,18 +378,18 @@ class SteadyStateEvaluator(Evaluator):
             return self._assess_recovery(task, phase_start_ms)
         if phase is ProbePhase.BEFORE:
             return self._assess_baseline(task, phase_start_ms)
-        obstacle = self._unobservable_reason(task, ProbePhase.CHAOS)
-        breach = Explanation.of(ReasonCategory.UNKNOWN, obstacle) if obstacle else None
+        unobservable_reason = self._unobservable_reason(task, ProbePhase.CHAOS)
+        breach = Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason) if unobservable_reason else None
         return HealthAssessment(wait_reason=FaultsStillActive(), breach=breach)
 
     def _assess_baseline(self, task: Task, phase_start_ms: int) -> HealthAssessment:
         """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
         monitor = self._monitor_for(task)
-        obstacle = self._unobservable_reason(task, ProbePhase.BEFORE)
+        unobservable_reason = self._unobservable_reason(task, ProbePhase.BEFORE)
         statuses = self._statuses(task, ProbePhase.BEFORE) + monitor.assertions.baseline_statuses(self._now_ms)
         breached_status = next((status for status in statuses if status.holds is False), None)
-        if obstacle:
-            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, obstacle))
+        if unobservable_reason:
+            return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason))
         if breached_status and not breached_status.is_measurable:
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, breached_status.observation))
         if breached_status:
@@ -463,7 +479,7 @@ class SteadyStateEvaluator(Evaluator):
         """Return the evaluation that is stored with the task.
 
         The planner stores the evaluation twice: when the last fault has been reverted, and when the task ends. The
-        first write preserves the results measured during the faults, in case the measuring node is lost during
+        first write preserves the results measured during the faults, in case the node that measured them is lost during
         recovery.
         """
         monitor = self._monitor_for(task)
@@ -471,18 +487,22 @@ class SteadyStateEvaluator(Evaluator):
         summaries = self._summarize_probes(task, runs)
         if not task.started_ms:
             return Evaluation(probes=summaries)
-        first_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
+        faults_started_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         faults_ended_ms = max((run.ended_ms for run in runs), default=self._now_ms)
         intervals = active_intervals_of(task, runs) if task.orchestration.assertions else ()
-        fault_period = FaultPeriod(intervals or ((first_ms, faults_ended_ms),))
+        fault_period = FaultPeriod(intervals or ((faults_started_ms, faults_ended_ms),))
 
         if not task.recovering_since_ms:
             traffic = self._clients.get(task.id, self._clients[""])
-            clients = summarize_clients(*traffic.counts_between(first_ms, faults_ended_ms))
-            confounder = self._find_confounder(task, runs, first_ms, faults_ended_ms) if clients else None
+            client_summary = summarize_clients(*traffic.counts_between(faults_started_ms, faults_ended_ms))
+            confounder = (
+                self._find_confounder(task, runs, faults_started_ms, faults_ended_ms) if client_summary else None
+            )
             return replace(
                 task.evaluation,
-                client_summary=Confounded(clients, confounder) if clients and confounder else clients,
+                client_summary=Confounded(client_summary, confounder)
+                if client_summary and confounder
+                else client_summary,
                 fault_summary=None if task.final_status else summarize_faults(task, runs, summaries),
                 probes=summaries,
                 assertions=monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, {}),
@@ -490,16 +510,16 @@ class SteadyStateEvaluator(Evaluator):
 
         statuses = self._statuses(task, ProbePhase.AFTER)
         _, recovery_start_ms = current_phase(task, runs)
-        result = self._evaluate_recovery(task, recovery_start_ms, statuses)
+        recovery = self._evaluate_recovery(task, recovery_start_ms, statuses)
         probe_names = [probe.name for probe in task.orchestration.steady_state if ProbePhase.AFTER in probe.during]
         status_by_probe = dict(zip(probe_names, statuses, strict=True))
         assertions = monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, status_by_probe)
         return replace(
             task.evaluation,
-            recovery_failure=result.breach,
-            inconclusive_reason=task.evaluation.inconclusive_reason or result.inconclusive,
-            alternative_cause=result.periodic_outage,
-            recovered_ms=result.recovered_ms,
+            recovery_failure=recovery.breach,
+            inconclusive_reason=task.evaluation.inconclusive_reason or recovery.inconclusive,
+            alternative_cause=recovery.periodic_outage,
+            recovered_ms=recovery.recovered_ms,
             probes=summaries,
             assertions=_keep_decided(task.evaluation.assertions, assertions),
         )
@@ -514,7 +534,8 @@ class SteadyStateEvaluator(Evaluator):
                 series, task.evaluation.probes, runs, _counts_in_window(series, since_first_fault, self._now_ms)
             )
             if not task.recovering_since_ms:
-                # The sum over overlapping steps would count a request more than once.
+                # Adding up the counts of overlapping steps would count a request more than once, so use the counts of
+                # the window that covers all those steps. `asked` is the number of requests.
                 for window in monitor.parallel_windows:
                     counts = _counts_in_window(series, window, self._now_ms)
                     if counts.asked:
@@ -527,8 +548,8 @@ class SteadyStateEvaluator(Evaluator):
     def _assess_recovery(self, task: Task, faults_ended_ms: int) -> HealthAssessment:
         """Decide whether the service has recovered from the fault that ended at `faults_ended_ms`.
 
-        A service that is unhealthy between two faults must recover just as it must after the last one. Otherwise the
-        next fault would hide a late recovery, or be blamed for the outage.
+        The service must recover between two faults, just as it must after the last fault. Otherwise, the next fault
+        would hide a late recovery or be blamed for the outage.
         """
         statuses = self._statuses(task, ProbePhase.AFTER)
         monitor = self._monitor_for(task)
@@ -538,8 +559,8 @@ class SteadyStateEvaluator(Evaluator):
         wait_reason = next((status.observation for status in statuses if not status.holds), None)
         is_down = any(objective.is_down for objective in objectives)
 
-        # If the service became stable before its deadline and well before this leader's term, an earlier leader has
-        # already seen it recover.
+        # Suppose that the service became stable before the recovery deadline, and well before this leader's term began.
+        # An earlier leader has then already seen the recovery, so treat the service as recovered.
         deadline_ms = min(
             faults_ended_ms + 1000 * task.orchestration.recover_within_seconds, self._first_update_ms - STABLE_STREAK_MS
         )
@@ -549,17 +570,17 @@ class SteadyStateEvaluator(Evaluator):
 
         # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
         already_recovered = not task.recovering_since_ms and monitor.last_healthy_ms > faults_ended_ms
-        result = self._evaluate_recovery(
+        recovery = self._evaluate_recovery(
             task, monitor.last_healthy_ms if already_recovered else faults_ended_ms, statuses
         )
-        problem = result.breach or result.inconclusive
+        problem = recovery.breach or recovery.inconclusive
         if already_recovered and all(status.holds is not False for status in statuses) and not is_down:
             problem = None
-        is_healthy = not (wait_reason or problem) and (result.is_decided or already_recovered)
+        is_healthy = not (wait_reason or problem) and (recovery.is_decided or already_recovered)
         if is_healthy:
             monitor.last_healthy_ms = self._now_ms
 
-        is_decided = result.is_decided and (bool(problem) or self._clients_reconnected(task))
+        is_decided = recovery.is_decided and (bool(problem) or self._clients_reconnected(task))
         assertions_ready = not monitor.assertions.awaits_samples(
             self._now_ms, task.recovering_since_ms, self._live_nodes()
         )
@@ -571,8 +592,8 @@ class SteadyStateEvaluator(Evaluator):
             return HealthAssessment(wait_reason, is_decided=False, awaits_recovery=is_recovering or not has_all_samples)
         if not problem:
             return HealthAssessment(wait_reason)
-        category = ReasonCategory.STEADY_STATE if result.breach else ReasonCategory.UNKNOWN
-        # A task that is already recovering gets this summary with its verdict.
+        category = ReasonCategory.STEADY_STATE if recovery.breach else ReasonCategory.UNKNOWN
+        # In the final recovery phase, the summary of the faults is left out here because the verdict adds it.
         summary = None if task.recovering_since_ms else self.evaluate(task).fault_summary
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
@@ -607,22 +628,23 @@ class SteadyStateEvaluator(Evaluator):
     def _unobservable_reason(self, task: Task, phase: ProbePhase) -> Observation | None:
         """Return why a probe cannot observe the service, or None if all probes can.
 
-        During the faults, the result is also None if a working probe already reports that the service is not healthy.
+        During the faults, the result is also None if another probe can observe the service and does not report it as
+        healthy.
         """
         assignments = zip(
             self._monitor_for(task).probe_series,
             self._probe_assignment.nodes_by_probe(task, self._state.nodes),
             strict=True,
         )
-        obstacles = {
+        reason_by_series = {
             series: series.unobservable_reason(self._now_ms, nodes)
             for series, nodes in assignments
             if phase in series.probe.during
         }
-        observing = (series for series, obstacle in obstacles.items() if obstacle is None)
-        if phase is ProbePhase.CHAOS and any(not series.status(self._now_ms).holds for series in observing):
+        observing_series = (series for series, reason in reason_by_series.items() if reason is None)
+        if phase is ProbePhase.CHAOS and any(not series.status(self._now_ms).holds for series in observing_series):
             return None
-        return next((obstacle for obstacle in obstacles.values() if obstacle), None)
+        return next((reason for reason in reason_by_series.values() if reason), None)
 
     def _clients_reconnected(self, task: Task) -> bool:
         """Return whether the clients have reopened all their connections, or the wait has timed out."""
@@ -657,7 +679,7 @@ def _summarize_probe(
     runs: Iterable[Run],
     overall_counts: CountsUnderFaults,
 ) -> StoredProbeSummary:
-    """Return the summary of a probe that is stored in the log, updated with its current counts and response times."""
+    """Return a probe's stored summary, updated with the probe's current counts and response times."""
     name = series.probe.name
     previous = next((summary for summary in stored_summaries if summary.name == name), StoredProbeSummary(name))
     times_before, times_during, times_after = response_times(series.response_times, runs)

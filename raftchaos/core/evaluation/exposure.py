@@ -1,10 +1,12 @@
 """Summarize which faults a service was exposed to, and how it fared. The summaries accompany a verdict.
 
-An *exposure* says which faults were active, where, and for how long. A *run* is one step of an experiment on one node.
-A *one-shot* fault, such as killing a process, has no duration.
+An *exposure* says which faults were active, where, and for how long. A *task* is an accepted experiment, and a *run* is
+one of its steps on one node. A *one-shot* fault, such as killing a process, has no duration.
 
-A probe's summary has two sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers
-the time between and after the faults. In both, the field `asked` is the number of requests.
+A *probe* is a repeated check of the service, and a task lists its probes in `steady_state`. A probe's summary has two
+sets of counts: `counts_during_faults` and `counts_since_first_fault`. The second also covers the time between and after
+the faults. In both, `asked` is the number of requests, `bad` is the number of requests that failed or were too slow,
+and `outage_ms` is the longest outage.
 """
 
 from __future__ import annotations
@@ -32,15 +34,19 @@ from raftchaos.model.state.resolved import ProbePhase, ResolvedStep
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 
-# Errors outside the faults are reported only if including them raises the error count or the longest outage by at least
-# these margins.
+# Errors between and after the faults are reported only if including them makes a clear difference. Either the error
+# count must grow to at least `_ERROR_FACTOR` times its value plus `_ERROR_MARGIN`, or the longest outage must grow by
+# at least `_OUTAGE_MARGIN_MS`.
 _ERROR_FACTOR: Final = 1.5
 _ERROR_MARGIN: Final = 2
 _OUTAGE_MARGIN_MS: Final = 3_000
 
 
 def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, ...]:
-    """Return one exposure for each step of the runs. If steps overlap, any of them may have broken the service."""
+    """Return one exposure for each step that the runs belong to.
+
+    All these steps are listed because, if steps overlap, any of them may have broken the service.
+    """
     runs_by_step: dict[int, list[Run]] = {}
     for run in runs:
         runs_by_step.setdefault(run.id.step, []).append(run)
@@ -51,9 +57,12 @@ def exposures(task: Task, runs: Iterable[Run], now_ms: int) -> tuple[Exposure, .
 def summarize_faults(
     task: Task, runs: Sequence[Run], probe_summaries: Iterable[StoredProbeSummary]
 ) -> FaultSummary | None:
-    """Summarize the time under faults. Return None if no fault became active, or the task has no steady state."""
-    indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
-    steps = [task.orchestration.steps[index] for index in indexes]
+    """Summarize the faults and the results of the probe with the most errors during them.
+
+    Return None if no fault became active, or if the task has no probes.
+    """
+    step_indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
+    steps = [task.orchestration.steps[index] for index in step_indexes]
     if not steps or not task.orchestration.steady_state:
         return None
     if len(steps) == 1:
@@ -84,7 +93,10 @@ def summarize_faults(
 
 
 def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> ErrorsOutsideFaults | None:
-    """Return a probe's counts including the time between and after the faults, or None if that time adds few errors."""
+    """Return `counts_since_first_fault` of the probe with the most errors between and after the faults.
+
+    Return None if that time adds little to both the probe's error count and its longest outage.
+    """
     worst = max(
         probe_summaries,
         key=lambda summary: summary.counts_since_first_fault.bad - summary.counts_during_faults.bad,
@@ -113,9 +125,10 @@ def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> 
     fault_types = sorted({fault.type for fault in step.faults})
     if fault_types == [EXPLORE]:
         return SearchExposure(duration_ms)
-    # The proxies come from the parameters, because a finished run no longer has its targets.
-    common = step.faults[0].common  # The parameters that every type of fault has.
-    proxies = (common.calls,) if common.calls else common.proxies
+    # Read the proxy names from the fault's parameters, because a finished run no longer records its targets.
+    common_parameters = step.faults[0].common  # The parameters that every type of fault has.
+    # `calls` is an external host. If it is set, the fault affects the calls to that host.
+    proxies = (common_parameters.calls,) if common_parameters.calls else common_parameters.proxies
     if proxies and len(step.faults) == 1 and fault_types[0] in PROXY_FAULTS:
         return ProxyFaultExposure(fault_types[0], NameSample.from_names(sorted(proxies)), duration_ms)
     nodes = sorted({run.node for run in runs if run.active_ms})
@@ -129,5 +142,6 @@ def _duration_ms(steps: Sequence[ResolvedStep], runs: Iterable[Run], now_ms: int
     intervals = merge_intervals(
         (run.active_ms, run.ended_ms or max(now_ms, run.active_ms)) for run in runs if run.active_ms
     )
+    # A pulse switches a fault on and off repeatedly. Only the time in which the fault is on is counted.
     pulse = common_pulse(steps[0]) if len(steps) == 1 else None
     return sum(active_ms(active_until_ms - active_from_ms, pulse) for active_from_ms, active_until_ms in intervals)

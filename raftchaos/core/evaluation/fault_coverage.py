@@ -1,6 +1,6 @@
 """Check whether a fault reached the strength that the experiment requested.
 
-A service that survived only part of a fault has not been shown to survive the whole fault.
+If a service survived a weaker fault than requested, that does not show that it would survive the full strength.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnrea
 _REQUIRED_SHARE: Final = 0.9
 """A fault that reaches this share of the requested amount counts as having reached its full strength."""
 _REQUIRED_SHARE_IF_CONTENDED: Final = 0.5
-"""The required share for a fault that competes with the service for a resource, and so gets only part of it."""
+"""The required share for a fault that competes with the service for a resource and cannot get all of the resource."""
 _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
     "cpu_load": ("cpuTime", _REQUIRED_SHARE_IF_CONTENDED),
     "disk_fill": ("diskSpace", _REQUIRED_SHARE),
     "file_descriptors": ("files", _REQUIRED_SHARE),
     "memory_pressure": ("memory", _REQUIRED_SHARE),
 }
-"""The resource that each type of fault consumes, and the share of the requested amount that it must reach."""
+"""For each type of fault, the resource that it consumes and the share of the requested amount that it must reach."""
 
 
 def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:

@@ -1,8 +1,7 @@
 """Detect a service that fails at regular intervals, with or without faults.
 
-A short healthy period before the faults cannot rule out periodic outages, because it may fall between two outages. The
-time after the last fault settles the question: if the outages continue with the same period, the faults did not cause
-them.
+A short healthy period before the faults cannot rule out periodic outages, because it may fall between two outages. If
+the outages continue at the same intervals after the last fault, however, the faults did not cause them.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import Final, NamedTuple
 from raftchaos.core.evaluation.window_stats import Measurement
 
 _MAX_PERIOD_RATIO: Final = 1.25
-"""Outages count as periodic if the longest time between them is at most this multiple of the shortest."""
+"""Outages count as periodic if the longest gap between their starts is at most this multiple of the shortest gap."""
 _MIN_OUTAGES_AFTER_FAULTS: Final = 2
 """The number of outages after the last fault that are needed to show that the faults were not the cause.
 
@@ -35,12 +34,13 @@ class Periodicity(NamedTuple):
 def detect_periodicity(measurements: Sequence[Measurement], faults_ended_ms: int) -> Periodicity | None:
     """Return the periodic pattern of the outages, or None if there is none.
 
-    There is also no pattern if the service was initially healthy for longer than the period.
+    The outages do not count as periodic if the healthy time before the first outage was clearly longer than the period.
 
     Args:
-        measurements: All measurements of one probe in a task, in chronological order.
+        measurements: The results of one probe (a repeated check of the service), in chronological order.
         faults_ended_ms: The time at which the last fault ended.
     """
+    # `total` is a measurement's number of requests, and `is_served` means that at least half of them were good.
     with_requests = (measurement for measurement in measurements if measurement.total)
     groups = groupby(with_requests, lambda measurement: measurement.is_served)
     outage_starts_ms = [next(group).begin_ms for is_served, group in groups if not is_served]

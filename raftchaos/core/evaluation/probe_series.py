@@ -1,9 +1,13 @@
 """The series of samples of one probe, and their assignment to fault windows.
 
-A *fault window* is the time in which one step's faults were active, and an *objective* is a limit that the probe's
-results must meet. A `ProbeSeries` converts each sample into one measurement per objective. It evaluates the
-measurements separately for each fault window, and also for the *current health*, which covers the time since the task's
-present phase (baseline, faults or recovery) began.
+A *probe* is a repeated check of a service during an experiment (a *task*), and its results are *samples*. A *fault
+window* is the time in which one step's faults were active. An *objective* is a limit that the probe's results must
+meet, and a request is *bad* if it fails or is too slow. An `Objective` instance also accumulates the measurements that
+it evaluates, so each window has its own instances.
+
+A `ProbeSeries` converts each sample into one measurement per objective. It evaluates the measurements separately for
+each fault window, and also for the *current health*, which covers the time since the task's present phase (baseline,
+faults or recovery) began.
 
 Measurements are grouped by *vantage point*: the name of the node if several nodes run the probe independently, and
 otherwise an empty string.
@@ -41,13 +45,17 @@ from raftchaos.records.record import MAX_INT64
 _FAILOVER_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 2 * limits.PING_INTERVAL
 """The time until another node takes over the probe of a lost node."""
 _HISTORY_MS: Final = 300_000
-"""How long measurements are kept for replay. A phase may begin well before the previous one has been evaluated."""
+"""How long measurements are kept, so that they can be evaluated again when the start of a phase becomes known.
+
+A phase may begin well before the previous phase has been evaluated.
+"""
 _AGGREGATION_DELAY_MS: Final = 2_000
-"""The wait for all nodes to report a second of traffic. Samples that arrive later are added to the next second."""
+"""How long to wait for all nodes to report one second of traffic. Late samples are added to the next second."""
 _STALL_WAIT_MS: Final = 12_000
-"""The wait for stalled requests after a fault. If none is answered by then, they are assumed to have failed."""
+"""How long to wait for stalled requests after a fault. If none is answered by then, they are assumed to have failed."""
 _STRAGGLER_TIMEOUT_MS: Final = 35_000
-"""The time after a fault by which all of its requests have ended. Clients rarely wait for more than 30 seconds."""
+"""How long after a fault ends the requests sent during it may stay pending. Clients rarely wait more than 30 seconds.
+"""
 _NO_TRAFFIC_SECONDS: Final = 60.0
 """The time without any request after which the service counts as unobservable."""
 _BASELINE_MEASUREMENTS: Final = 100
@@ -56,9 +64,9 @@ _MAX_RESPONSE_TIMES: Final = 10_000
 """The number of response times that are kept."""
 
 _FAILED_REQUEST: Final = Measurement(0, 0, total=1, bad=1)
-"""The outcome of stalled seconds whose requests failed."""
+"""The outcome of a stalled second (see `TrafficSeries`) whose requests failed."""
 _NO_REQUEST: Final = Measurement(0, 0, total=0)
-"""The outcome of stalled seconds whose requests are still waiting."""
+"""The outcome of a stalled second whose requests are still waiting. It counts as neither good nor bad."""
 
 ObjectiveFactory = Callable[[], list[Objective]]
 """Creates the objectives of a probe for a new window."""
@@ -146,12 +154,12 @@ class ProbeSeries(ABC):
         return detect_periodicity(history, faults_ended_ms)
 
     def objectives_in(self, window: FaultWindow) -> list[Objective]:
-        """Return the objectives of all vantage points in a window, or empty objectives if it has no measurements."""
+        """Return the objectives of all vantage points in a window, or new ones if the window has no measurements."""
         matching = (objectives for (key, _), objectives in self._by_window.items() if key == window.key)
         return [objective for objectives in matching for objective in objectives] or self._new_objectives()
 
     def replay(self, window: FaultWindow) -> list[Objective]:
-        """Evaluate the recent measurements against a window that was not tracked, and return the new objectives."""
+        """Evaluate the recent measurements in a window that was not passed to `update`, and return its objectives."""
         by_window: _ObjectivesByWindow = {}
         for vantage, measurements in self._recent:
             self._assign_to_window(by_window, window, vantage, measurements)
@@ -183,17 +191,18 @@ class ProbeSeries(ABC):
     def _assign_to_window(
         self, by_window: _ObjectivesByWindow, window: FaultWindow, vantage: str, measurements: tuple[Measurement, ...]
     ) -> None:
-        """Pass each measurement to its objective in a window, if it counts for that window."""
+        """Pass each measurement to the window's corresponding objective, if the measurement belongs to the window."""
         for index, measurement in enumerate(measurements):
             interval = window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad)
-            # A good response proves nothing if its request was sent before the fault. To find the earliest possible
-            # send time, assume that a slow response arrived at the very beginning of its second.
+            # A good response proves nothing if its request was sent before the fault, so estimate the earliest send
+            # time. If the slowest response took over a second, assume that it arrived at the start of the measurement.
             answered_ms = measurement.begin_ms if measurement.slowest_ms > 1000 else measurement.end_ms
             sent_ms = answered_ms - measurement.slowest_ms
             if interval and (measurement.bad or sent_ms >= interval[0]):
                 self._get_or_create_objectives(by_window, window, vantage)[index].observe(measurement, interval)
             elif measurement.bad:
-                # Errors in the second in which the fault began count for the fault, with a prorated total.
+                # The fault may have begun partway through this second. If so, attribute all the second's errors to the
+                # fault, but only the share of its requests that corresponds to the time after the fault began.
                 second_end_ms = measurement.begin_ms + 1000
                 if interval := window.interval_for(min(measurement.end_ms, second_end_ms) - 1, 0, good=False):
                     prorated_total = round(measurement.total * (second_end_ms - interval[0]) / 1000)
@@ -253,7 +262,7 @@ class PolledSeries(ProbeSeries):
             self.last_value = sample.value
             self._last_value_ms = sample.at_ms
         self._last_report_ms[node] = now_ms
-        # An immediate error must not count as a fast response.
+        # Ignore the response time of an error that arrived quickly, so that it does not look like a fast response.
         if total and (not bad or sample.duration_ms >= self._slow_response_ms):
             self.response_times.append((sample.at_ms, sample.duration_ms))
         failure = sample.failure if bad else None
@@ -275,7 +284,7 @@ class PolledSeries(ProbeSeries):
             self._last_assigned_ms = now_ms
         if now_ms - self._last_assigned_ms > 1000 * timeout_seconds:
             return NoNodeCanProbe(probe.name)
-        # The timeout of a node that is newly assigned, or assigned again, starts now.
+        # Start the timeout for reports now for each node that has just been assigned or reassigned to the probe.
         self._last_report_ms = {node: self._last_report_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
             streak, failure = self._not_run_streaks.get(node, (0, None))
@@ -288,14 +297,15 @@ class PolledSeries(ProbeSeries):
 
 
 class TrafficSeries(ProbeSeries):
-    """The series of a traffic probe. The samples of all nodes are summed per second and processed in order.
+    """The series of a traffic probe, which observes the requests that clients send.
 
-    A request is counted once, when it ends. A *straggler* is a request that was sent during a fault and ends after the
-    fault. If a straggler fails, the failure counts for that fault.
+    The samples of all nodes are summed per second and processed in order. A request is counted once, when it ends. A
+    *straggler* is a request that was sent during a fault and ends after the fault. If a straggler fails, the failure is
+    attributed to that fault.
 
     A second is *stalled* if requests were waiting and none ended, or if pending requests piled up. Later responses show
-    whether the stall was an outage: if the clients eventually gave up, they were not served from the first stalled
-    second on.
+    whether the stall was an outage. If the clients eventually gave up, the outage is taken to have begun with the first
+    stalled second.
     """
 
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
@@ -319,6 +329,11 @@ class TrafficSeries(ProbeSeries):
         self.bad += bad
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
+        """Process the seconds that all nodes have had time to report.
+
+        If `until_ms` is set, it is the end of a window. Stalled requests and stragglers that are still pending long
+        after that time are counted as failed.
+        """
         if now_ms - self._first_sample_ms < _AGGREGATION_DELAY_MS:
             # Wait for the other nodes, so that the first node's buffered samples are not processed alone.
             return
@@ -349,11 +364,13 @@ class TrafficSeries(ProbeSeries):
         )
 
     def awaits_responses(self, now_ms: int, window: FaultWindow) -> bool:
+        """Return whether the window has stragglers, or stalled requests still have time to be answered."""
         return self._stragglers.has_stragglers(window) or (
             bool(self._stalled_seconds) and now_ms - window.end_ms < _STALL_WAIT_MS
         )
 
     def status(self, now_ms: int) -> SloStatus:
+        """Return the current health. Stalled seconds or unprocessed errors turn a healthy status into undecided."""
         status = super().status(now_ms)
         if self._stalled_seconds and status.holds is not False:
             return SloStatus(None, RequestsHanging(self.probe.name, len(self._stalled_seconds)))
@@ -372,6 +389,7 @@ class TrafficSeries(ProbeSeries):
     def _process_second(self, second: int, sample: ProbeSample, windows: Sequence[FaultWindow]) -> None:
         """Convert the sample of one second into measurements, or postpone it if the second is stalled."""
         self._last_processed_second = second
+        # The number of requests that were already pending when this second began.
         carried_over = self._stragglers.pending.requests
         begin_ms = 1000 * (second - 1)
         end_ms = 1000 * second
@@ -424,7 +442,11 @@ class TrafficSeries(ProbeSeries):
         self._record("", measurements, windows)
 
     def _resolve_stalled_seconds(self, outcomes: tuple[Measurement, ...], windows: Sequence[FaultWindow]) -> None:
-        """Record the stalled seconds as served or not, according to how their requests ended for each objective."""
+        """Record the stalled seconds as good or bad, now that it is known how their requests ended.
+
+        `outcomes` has one measurement per objective. The seconds are good for an objective if at least half of the
+        requests in its measurement were good (`is_served`).
+        """
         stalled_seconds = self._stalled_seconds
         self._stalled_seconds = []
         first_outcome = outcomes[0]
