@@ -16,7 +16,7 @@ FILE_SUFFIXES: Final = frozenset({".json", ".yaml", ".yml"})
 _SAFE_URL: Final = re.compile(r"https?://[A-Za-z0-9._~:/?#@!$&()*+,;=%\[\]-]+")
 """A URL that needs no escaping in a JSON string or in an unquoted YAML scalar."""
 DEFAULT_RUNBOOKS_URL: Final = "https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks"
-"""The location of the runbooks in the bundled files. An export can replace it."""
+"""The base URL of the runbook links in the bundled files. `export` can replace it with another URL."""
 
 
 def export(folder: Path, runbooks: str = DEFAULT_RUNBOOKS_URL) -> list[Path]:

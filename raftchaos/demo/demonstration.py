@@ -1,6 +1,6 @@
-"""The script of `raftchaos demo`.
+"""The sequence of actions that `raftchaos demo` performs.
 
-The script starts a shop and a cluster of *peers* (raftchaos servers), and runs the same experiment against two releases
+The demo starts a shop and a cluster of *peers* (raftchaos servers), and runs the same experiment against two releases
 of the shop. It kills the cluster's leader during the second experiment, and finally verifies that no fault or process
 is left behind.
 
@@ -48,19 +48,23 @@ class DemoOutcome(ApiObject, frozen=True):
     """The same experiment on the second release, which is expected to pass."""
     failover: Failover
     faults_left: list[str]
+    """The faults that were still active after the experiments."""
     processes_left: list[str]
+    """The processes that were left behind when the demo stopped."""
     seconds: float
+    """The duration of the whole demonstration."""
 
     @property
     def exit_code(self) -> int:
         """The exit code of the command, which is 0 if everything went as expected."""
+        # `fault_off_seconds` is None if the killed leader's fault was never reverted.
         if self.faults_left or self.failover.fault_off_seconds is None:
             return RevertFailed.spec.exit_code
         return 1 if self.problems else 0
 
 
 def demo_experiment(url: str) -> dict[str, Any]:
-    """Return the experiment, in which every node injects one fault after another into its own proxy.
+    """Return the experiment, in which every peer injects one fault after another into its own proxy.
 
     The shop counts as healthy while customers can check out at `url`.
     """
@@ -84,7 +88,8 @@ def demo_experiment(url: str) -> dict[str, Any]:
         "spec": {
             "description": "Can customers check out while payments fail, or are slow?",
             "coordinationMode": "parallel",
-            # The probe runs only during the faults; the customers' traffic covers the time before and after.
+            # The checkout probe runs only while faults are active. Before and after, the shop is judged by the
+            # customers' traffic.
             "steadyState": [{**probe, "during": ["chaos"]}],
             "steps": steps,
             "safety": {"deadlineSeconds": 120},
@@ -102,7 +107,10 @@ class Demonstration:
         self._latest_view: TaskView | None = None
         self._view_changed = asyncio.Event()
         self.process_marker = ""
-        """The marker that all the demo's processes carry, so that they can be killed without an event loop."""
+        """The marker that all of the demo's processes carry.
+
+        It lets the caller find and kill them even when no event loop is running.
+        """
 
     async def run(self) -> DemoOutcome:
         """Run the demonstration. Every process that it starts is stopped, even after an error.
@@ -125,10 +133,10 @@ class Demonstration:
             f"process {process.pid} still runs"
             for process in await asyncio.to_thread(local_peer.find_marked, processes.process_marker)
         ]
-        verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
+        expected_verdicts = (("needs payments", first_task, Verdict.FAILED), ("charges later", task, Verdict.PASSED))
         problems = [
-            f"the shop that {shop} has the verdict {view.verdict}"
-            for shop, view, expected in verdicts
+            f"the shop that {release_description} has the verdict {view.verdict}"
+            for release_description, view, expected in expected_verdicts
             if view.verdict != expected
         ]
         if failover.fault_off_seconds is None:

@@ -1,10 +1,10 @@
 """A shop for trying out *exploration*, the automatic search for sets of faults that break a service.
 
 This module runs the shop's services and one *peer* (a raftchaos server), which has a proxy in front of each service.
-The proxy in front of the shop itself is the *entry*.
+Customers reach the shop through the *entry* proxy.
 
-The shop has a weak spot that only two simultaneous faults expose: `catalogue` is the fallback for `prices`, and has no
-fallback itself.
+The shop has a weak spot that only two simultaneous faults expose. If `prices` fails, the shop falls back on
+`catalogue`. If both fail, the checkout fails.
 """
 
 from __future__ import annotations
@@ -48,14 +48,14 @@ async def open_shop(port: int, listen: str, *, fixed: bool = False) -> AsyncIter
         await peer.wait_ready()
         client = await stack.enter_async_context(Client([peer.listen]))
         create_database(directory / "shop.sqlite")
-        proxies = {}
+        proxy_addresses = {}
         for name in DEPENDENCIES:
-            service = await _serve(stack, payments_app(directory / "shop.sqlite"))
-            proxies[name] = (await client.add_proxy(name, f"{_HOST}:0", service)).listen
+            service_address = await _serve(stack, payments_app(directory / "shop.sqlite"))
+            proxy_addresses[name] = (await client.add_proxy(name, f"{_HOST}:0", service_address)).listen
         front = front_app(
-            [proxies["payments"]],
-            prices=[proxies["prices"], proxies["catalogue"]],
-            stock=proxies["stock"],
+            [proxy_addresses["payments"]],
+            prices=[proxy_addresses["prices"], proxy_addresses["catalogue"]],
+            stock=proxy_addresses["stock"],
             charge_later=True,
             price_later=fixed,
             keep_alive=True,
@@ -66,10 +66,10 @@ async def open_shop(port: int, listen: str, *, fixed: bool = False) -> AsyncIter
 
 
 async def watch_peer(peer: PeerProcess) -> None:
-    """Wait until canceled.
+    """Monitor the peer's process until this coroutine is canceled.
 
     Raises:
-        HostEnvironmentError: The peer exits first.
+        HostEnvironmentError: The peer has exited.
     """
     while peer.running:  # noqa: ASYNC110 - a child process offers no event to wait for
         await asyncio.sleep(1)

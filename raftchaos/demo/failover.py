@@ -1,7 +1,7 @@
-"""The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting it.
+"""The demo's leader failover: killing the leader during an experiment, timing the recovery, and restarting the peer.
 
 The leader is one of the cluster's *peers* (raftchaos servers). A peer's proxies run in a child process, the *data
-plane*. That process survives the kill, and must then revert the peer's fault.
+plane*. The data plane survives when its parent is killed, and must then revert the fault that the peer had injected.
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ _RESTART_DELAY_SECONDS = 1.0  # The killed peer stays down this long after the f
 
 
 class Failover(ApiObject, frozen=True):
-    """The measurements of one leader failover. Times count from the SIGKILL unless noted otherwise."""
+    """The measurements of one leader failover. Times are measured from the SIGKILL unless noted otherwise."""
 
     killed: str
     """The name of the killed peer."""
     leader: str
     """The name of the new leader."""
     without_leader_seconds: float
+    """The time until a surviving peer reported a new leader."""
     fault_off_seconds: float | None
     """The time until the killed peer's data plane reported no fault, or None if the fault stayed active."""
     restarted_seconds: float
@@ -47,11 +48,11 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
     peer = processes.peers[killed_name]
     async with Client(
         [survivor.listen for name, survivor in processes.peers.items() if name != killed_name], timeout=1.0
-    ) as watcher:
-        await watcher.status()  # Connect now, so that the measurement does not include connection setup.
+    ) as survivors_client:
+        await survivors_client.status()  # Connect now, so that the measurement does not include connection setup.
         killed_at = time.monotonic()
         await peer.kill()
-        while (leader := (await watcher.status()).leader) in ("", killed_name):
+        while (leader := (await survivors_client.status()).leader) in ("", killed_name):
             if time.monotonic() - killed_at > _TIMEOUT_SECONDS:
                 raise HostEnvironmentError(f"no peer named a new leader within {_TIMEOUT_SECONDS:.0f} s of the kill")
             await asyncio.sleep(_POLL_INTERVAL_SECONDS)
@@ -70,7 +71,7 @@ async def fail_over(processes: DemoProcesses, client: Client) -> Failover:
 
 
 def _has_fault(data_dir: Path) -> bool:
-    """Return whether a peer's data plane, queried directly, has an active fault. Return False if it is stopped."""
+    """Ask a peer's data plane directly whether it has an active fault. Return False if it is not running."""
     try:
         (hello_response,) = call_all(data_dir / "proxy", [{"operation": "hello"}])
         return bool(hello_response["faults"])

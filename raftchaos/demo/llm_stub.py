@@ -1,10 +1,13 @@
 """A stub of a language model's API, and a small chat service that calls it.
 
-The role `model` serves OpenAI's `POST /v1/chat/completions` with a fixed text, either in one response or as server-sent
-events. The role `chat` serves `GET /chat` with the text that the model has streamed:
+The first command-line argument selects one of two roles. `model` serves OpenAI's `POST /v1/chat/completions` and
+returns a fixed text, either in one response or as server-sent events. `chat` serves `GET /chat`, which requests a
+streamed completion from the model and returns its text:
 
     python -m raftchaos.demo.llm_stub model --port 9001
     python -m raftchaos.demo.llm_stub chat --port 9000 --model http://127.0.0.1:9101/v1
+
+In this example, port 9101 is a raftchaos proxy that forwards to the model.
 
 With `--fall-back`, the chat service returns a canned reply if the model's response is missing or incomplete.
 """
@@ -24,7 +27,7 @@ from raftchaos.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
 _WORD_INTERVAL_SECONDS: Final = 0.01
-_MODEL_TIMEOUT_SECONDS: Final = 0.5  # An experiment's health checks wait longer, for one second.
+_MODEL_TIMEOUT_SECONDS: Final = 0.5  # Shorter than the one-second timeout of an experiment's health checks.
 _SSE_DATA_PREFIX = b"data: "
 _END_OF_STREAM = b"[DONE]"
 

@@ -1,6 +1,7 @@
 """Management of the demo's processes: three peers (raftchaos servers), the shop, and its customers.
 
-The shop consists of two services. Its *front* serves the customers, and calls *payments* through the peers' proxies.
+The shop consists of two services, *front* and *payments*. The front service handles the customers' requests, and calls
+the payments service through the peers' proxies.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class DemoProcesses:
         return Client([peer.listen for peer in self.peers.values()])
 
     async def start_shop(self, client: Client, rate: float = 60.0) -> None:
-        """Start payments, a proxy for it on each peer, the front, and the customers.
+        """Start the payments service, a proxy for it on each peer, the front service, and the customers.
 
         Args:
             rate: The customers' checkouts per second.
@@ -83,7 +84,7 @@ class DemoProcesses:
         await customers.start()
 
     async def start_front(self, *arguments: str) -> None:
-        """Start the shop's front with additional command-line arguments, replacing any running front."""
+        """Start the front service with additional command-line arguments. A running instance is stopped first."""
         if self._front is not None:
             await self._front.stop()
         front_address = self.checkout_url.split("/")[2]
@@ -104,10 +105,10 @@ class DemoProcesses:
 
 
 async def wait_until_registered(client: Client, names: Sequence[str], proxy: str) -> None:
-    """Wait until the cluster lists each of the named nodes as active and as having `proxy`.
+    """Wait until the cluster reports that each of the named peers is active and has a proxy named `proxy`.
 
     Raises:
-        HostEnvironmentError: The nodes are not registered in time.
+        HostEnvironmentError: The peers are not registered in time.
     """
     try:
         async with asyncio.timeout(REGISTRATION_TIMEOUT_SECONDS):

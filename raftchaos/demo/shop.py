@@ -1,13 +1,17 @@
 """A small working shop that serves as a target for faults.
 
-The role `front` serves `/checkout`. It calls `payments` over HTTP with a timeout, and retries once on the next address.
-The role `payments` looks up prices in a SQLite database. Each role runs in its own process:
+The shop has two services, and the first command-line argument (the *role*) selects which one a process runs. The
+`front` service serves `/checkout`. It calls the `payments` service over HTTP with a timeout, and retries once, using
+the next address given in `--payments`. The payments service looks up prices in a SQLite database.
 
     python -m raftchaos.demo.shop payments --port 9001 --database shop.sqlite
     python -m raftchaos.demo.shop front --port 9000 --payments 127.0.0.1:9101,127.0.0.1:9102
 
-With `--charge-later`, the front accepts orders even if payments fails. With `--https FILE`, payments serves HTTPS under
-this machine's host name, like an external provider, and writes its certificate to the file.
+In this example, ports 9101 and 9102 are raftchaos proxies that forward to the payments service.
+
+With `--charge-later`, the front service accepts orders even if the payments service fails. With `--https FILE`, the
+payments service imitates an external provider: it serves HTTPS under this machine's host name, and writes its
+certificate to FILE.
 """
 
 from __future__ import annotations
@@ -32,7 +36,7 @@ ITEM_COUNT = 500
 PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.
 STOCK_ATTEMPTS = 3
 PAYMENTS_TIMEOUT_SECONDS = 1.0
-BAGGAGE_HEADER = "baggage"  # The front forwards this header, which selects the faults for a single request.
+BAGGAGE_HEADER = "baggage"  # Forwarded to dependencies. raftchaos uses it to choose a request's faults.
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -50,7 +54,7 @@ def create_database(path: Path) -> None:
 def payments_app(database_path: Path) -> web.Application:
     """Return the payments service, whose `GET /charge?item=N` returns the item's price, or 404 if it is unknown.
 
-    `/price` and `/stock` behave the same way, so the service can stand in for any dependency of the front.
+    `/price` and `/stock` behave the same way, so this service can stand in for any dependency of the front service.
     """
     app = web.Application()
 
@@ -65,7 +69,7 @@ def payments_app(database_path: Path) -> web.Application:
         except ValueError:
             raise web.HTTPBadRequest(text="item must be a number") from None
         query = "SELECT cents FROM prices WHERE item = ?"
-        # An indexed lookup blocks for microseconds.
+        # This call blocks the event loop, but an indexed lookup takes only microseconds.
         row = request.app[DATABASE].execute(query, (item,)).fetchone()
         if row is None:
             raise web.HTTPNotFound(text=f"there is no item {item}")
@@ -92,11 +96,11 @@ def front_app(
 ) -> web.Application:
     """Return the front service, whose `GET /checkout?item=N` charges for an item and returns its price.
 
-    It responds with 502 if payments fails on both attempts, or with 504 if the last attempt times out.
+    It responds with 502 if both calls to the payments service fail, or with 504 if the last call times out.
 
     Args:
-        payments: The addresses of payments, which are used in round-robin order.
-        charge_later: Whether to respond with 200 even if payments fails or times out.
+        payments: The addresses of the payments service, which are used in round-robin order.
+        charge_later: Whether to respond with 200 even if the payments service fails or times out.
         prices: The addresses of price services, which are tried in order before charging.
         price_later: Whether to continue if no price service responds.
         stock: The address of a stock service. It is tried up to three times, and its failure is tolerated.
@@ -119,7 +123,8 @@ def front_app(
                 return web.json_response({"error": "found no price"}, status=status)
         if stock:
             await _call_dependency(request, [stock] * STOCK_ATTEMPTS, "stock")
-        # Each attempt takes its address when it starts, so the load stays even under concurrent requests.
+        # `islice` is lazy, so each attempt draws the next address only when it starts. This spreads concurrent requests
+        # evenly over the addresses.
         status, payment = await _call_dependency(
             request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS), "charge"
         )
@@ -175,18 +180,18 @@ def main(argv: Sequence[str] | None = None) -> None:
     )
     arguments = parser.parse_args(argv)
     hosts = {"127.0.0.1"}
-    context = None
+    ssl_context = None
     if arguments.role == "payments":
         if arguments.database is None:
             parser.error("payments needs --database")
         create_database(arguments.database)
         app = payments_app(arguments.database)
         if arguments.https is not None:
-            name = socket.gethostname()
-            write_atomically(arguments.https, b"".join(create_server_certificate([name])))
-            context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-            context.load_cert_chain(arguments.https)
-            hosts.add(socket.gethostbyname(name))
+            host_name = socket.gethostname()
+            write_atomically(arguments.https, b"".join(create_server_certificate([host_name])))
+            ssl_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+            ssl_context.load_cert_chain(arguments.https)
+            hosts.add(socket.gethostbyname(host_name))
     else:
         if not arguments.payments:
             parser.error("front needs --payments")
@@ -195,7 +200,7 @@ def main(argv: Sequence[str] | None = None) -> None:
         app,
         host=[*hosts],
         port=arguments.port,
-        ssl_context=context,
+        ssl_context=ssl_context,
         print=None,
         access_log=None,
         loop=asyncio.new_event_loop(),

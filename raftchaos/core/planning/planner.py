@@ -1,12 +1,13 @@
-"""The planner: decides which commands the leader proposes next for every task.
+"""The planner: decides which commands the cluster's leader proposes next for every task (accepted experiment).
 
-`plan` is a pure function of the state, the time and the evaluation of the services, so a new leader continues where the
-old one stopped. `plan` may be called any number of times, because the state machine refuses commands that have already
-been applied. The planner iterates in sorted order, so equal states give equal plans.
+`plan` is a pure function of the replicated state, the time, and the evaluation of the services under test. A new leader
+therefore continues where the old one stopped. `plan` may be called any number of times, because the state machine
+refuses commands that have already been applied. The planner iterates in sorted order, so equal states give equal plans.
 
 A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. An
 *exploration* is a task that searches for the faults that break a service. A *halt* is an emergency stop of all
-experiments.
+experiments. A *hook* is a call to an external system at the start or end of a task. A *breach* is a violation of the
+conditions that a healthy service must meet.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _EMPTY_EVALUATOR = Evaluator()
 
 
 def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUATOR) -> list[Command]:
-    """Return the commands that are due, in the order in which to propose them. Each carries the state's term.
+    """Return the commands that are due, in the order in which to propose them. Each carries the current Raft term.
 
     Args:
         now_ms: The leader's time on the clock of the replicated log.
@@ -53,7 +54,7 @@ def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUAT
 
 
 def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Record the findings of an exploration that tries one set of faults per step, if they have changed."""
+    """If the task is an exploration that tries one set of faults per step, record any change in its findings."""
     task = progress.task
     if not (task.orchestration.is_sequential_exploration and task.started_ms):
         return []
@@ -64,6 +65,7 @@ def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
 
 
 def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Return the next commands for one task, or an empty list if the task has to wait."""
     task = progress.task
     if task.hook_phase is HookAt.END:
         return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
@@ -92,9 +94,10 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
 
 
 def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Command] | None:
-    """Return the commands that record the results of steps that are over or have already broken the service.
+    """Return the commands that record step results. A step has a result once it ends or breaks the service.
 
-    None means that there is nothing to record. An empty list means that the task has to wait for a result.
+    None means that there is nothing to record, so planning can continue. An empty list means that the task has to wait
+    for a result.
     """
     task = progress.task
     term = round_.state.term
@@ -108,8 +111,10 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
         if outcome is None:
             continue
         survival = outcome.survival
-        # A step with a `stage` searches for the breaking point, so a breach is expected and does not end the task.
+        # A step with a `stage` is part of a search for what breaks the service. A breach in such a step is expected and
+        # does not end the task.
         ends_task = survival is Survival.BROKE and task.orchestration.steps[window.step].stage is None
+        # "Confounded" means that something other than the faults may have broken the service.
         if survival is Survival.BROKE and outcome.is_confounded:
             survival = Survival.UNCLEAR
         needs_recovery = outcome.outage_continues or outcome.survival is Survival.BROKE
@@ -141,7 +146,11 @@ def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Co
 
 
 def _has_pending_concurrent_steps(progress: Progress) -> bool:
-    """Return whether concurrent steps have yet to begin. They start on time, without waiting for an evaluation."""
+    """Return whether any of the task's parallel steps has yet to begin.
+
+    Such steps start on time, without waiting for the results of other steps. A *slot* is one node's share of a step. It
+    is `EMPTY` until a run is planned for it.
+    """
     orchestration = progress.task.orchestration
     if not orchestration.steps_in_parallel:
         return False
@@ -156,8 +165,8 @@ def _has_pending_concurrent_steps(progress: Progress) -> bool:
 def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
     """Return whether a node has reported a run as halted while the halt itself has not reached the log.
 
-    A node obeys a halt before the halt is logged, so the node's report may arrive first. The planner waits briefly, so
-    that the task ends as halted.
+    A node obeys a halt before the halt is logged, so the node's report may arrive first. The planner then waits briefly
+    for the halt, so that the halt is recorded as the reason why the task ended.
     """
     since_ms = round_.now_ms - int(limits.HALT_COMMIT_TIMEOUT * 1000)
     return any(
@@ -167,7 +176,7 @@ def _is_halt_in_flight(round_: PlanningRound, progress: Progress) -> bool:
 
 
 def _plan_skips(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Skip the planned runs that no node requested in time, or that their node cannot take."""
+    """Skip each planned run whose node is unavailable, or that no node has asked to start in time."""
     commands: list[Command] = []
     is_leader_assigned = progress.task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for run in progress.runs:
@@ -191,9 +200,9 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
     """Explain that the deadline has passed, and what the task was waiting for."""
     task = progress.task
     explanation = Explanation.of(ReasonCategory.DEADLINE, DeadlinePassed(task.orchestration.deadline_seconds))
-    obstacle = round_.evaluator.assess_health(task).wait_reason
-    if task.status is TaskStatus.PENDING and obstacle:
-        return explanation.extended(HealthNeverEstablished(obstacle))
+    wait_reason = round_.evaluator.assess_health(task).wait_reason
+    if task.status is TaskStatus.PENDING and wait_reason:
+        return explanation.extended(HealthNeverEstablished(wait_reason))
     if task.status is TaskStatus.AWAITING_APPROVAL:
         return explanation.extended(NeverApproved())
     for run in progress.runs:
@@ -203,7 +212,7 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
 
 
 def count_runs_per_node(state: ClusterState) -> dict[str, int]:
-    """Return how many runs each node has or is about to have."""
+    """Return the number of runs on each node that are planned or whose faults may be active."""
     counts: dict[str, int] = {}
     planned_runs = [run for run in state.runs.values() if run.status is RunStatus.PLANNED and run.node != ANY_NODE]
     for run in runs_in_blast_radius(state) + planned_runs:

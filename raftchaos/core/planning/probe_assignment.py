@@ -1,7 +1,8 @@
 """Assigns each probe and load to the nodes that run it.
 
-A *probe* is a repeated check of a service, and a *load* is traffic that raftchaos generates. The assignment is a
-function of the replicated state, so all nodes agree on it without exchanging messages.
+A *probe* is a repeated check of a service, and a *load* is traffic that raftchaos generates. Both belong to a *task*
+(an accepted experiment), whose *targets* are the nodes that get its faults. The assignment is a function of the
+replicated state, so all nodes agree on it without exchanging messages.
 """
 
 from __future__ import annotations
@@ -39,10 +40,12 @@ class ProbeAssignmentCache:
 def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapping[str, Node]) -> list[str]:
     """Return the sorted names of the nodes that currently run a probe or send a load.
 
-    Failed nodes and nodes of another environment are never assigned, so the next node takes over from a failed one. If
-    a single node is needed, a node that is not a target is preferred, because faults on the probing machine would
-    distort the results. As a tie breaker, the node that was the leader at submission is avoided, so that the service is
-    still observed if the leader is lost.
+    Failed nodes are never assigned, so another node takes over when one fails. Nodes that are restricted to a different
+    environment (such as `prod`) than the task's are not assigned either.
+
+    If a single node is needed, a node that is not a target is preferred, because faults on the probing machine would
+    distort the results. Among equally suitable nodes, the one that led the cluster when the task was submitted comes
+    last. The service is then still observed if that leader fails.
 
     Args:
         placement: Where the probe or load is configured to run.
@@ -50,7 +53,7 @@ def assigned_nodes(placement: SourcePolicy | TargetRule, task: Task, nodes: Mapp
     eligible_nodes = sorted(
         name
         for name, node in nodes.items()
-        if node.incarnation  # This counts the node's starts, and is 0 if it has never started.
+        if node.incarnation  # The number of times that the node has started. 0 means never.
         and node.status is not NodeStatus.FAILED
         and node.environment in ("", task.orchestration.environment)
     )

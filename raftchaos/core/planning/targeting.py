@@ -1,7 +1,7 @@
 """Target selection: which nodes an experiment may affect, and how many at once.
 
-Targets are selected once, at submission. A *run* is one step of an experiment on one node. A *rollout* extends an
-experiment to more nodes in successive *stages*.
+Targets are selected once, when the experiment is submitted. A *run* is one step of an experiment on one node. A
+*rollout* extends an experiment to more nodes in successive *stages*.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ def schedulable_nodes(nodes: Mapping[str, Node]) -> list[str]:
 def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration) -> NodeSelection:
     """Select the nodes that an experiment may affect.
 
-    In the coordination mode peerToPeer, `count` and `percent` do not narrow the selection. They set how many of the
-    nodes run each step.
+    In the coordination mode `peerToPeer`, the target rule's `count` and `percent` do not narrow the selection. Instead,
+    they set how many of the selected nodes run each step.
     """
     rule = orchestration.targets
     if orchestration.targets_pods:
@@ -52,9 +52,9 @@ def select_nodes(nodes: Mapping[str, Node], orchestration: ResolvedOrchestration
 
 
 def selection_size(rule: TargetRule | PodRule, matching_count: int) -> int | None:
-    """Return how many of the matching nodes or pods a rule selects, or None if it sets no number.
+    """Return how many of the matching nodes or pods a rule selects, or None if it has no count or percentage.
 
-    A percentage is rounded up, to at least one.
+    A percentage is converted to a count by rounding up, and selects at least one.
     """
     if rule.count is not None:
         return rule.count
@@ -66,8 +66,8 @@ def selection_size(rule: TargetRule | PodRule, matching_count: int) -> int | Non
 def sort_by_hash(seed: int, names: list[str]) -> list[str]:
     """Sort names by a seeded hash of each name, as in rendezvous hashing.
 
-    The order of two names does not depend on the others. A selection of 10% is therefore a subset of one of 50%, and a
-    node that returns gets its old position.
+    The relative order of two names does not depend on the other names. With the same seed, a 10% selection is therefore
+    a subset of a 50% selection, and a node that leaves and rejoins the cluster regains its position.
     """
     return sorted(names, key=lambda name: (hashlib.sha256(f"{seed}/{name}".encode()).digest(), name))
 
@@ -77,25 +77,25 @@ def assign_rollout_stages(
 ) -> dict[str, int]:
     """Return the rollout stage (starting at 1) in which each node first takes part, or {} without a rollout.
 
-    Nodes that are in no stage are left out, and stages that add no node are not counted.
+    Nodes that belong to no stage are omitted. A stage that adds no node is skipped in the numbering.
     """
     if (rollout := orchestration.rollout) is None:
         return {}
     group_by_node = {name: nodes[name].labels.get(rollout.group_by, "") for name in names}
-    order: list[str] = []
+    ordered_names: list[str] = []
     for group in sort_by_hash(orchestration.seed, sorted(set(group_by_node.values()))):
-        order += sort_by_hash(orchestration.seed, [name for name in names if group_by_node[name] == group])
+        ordered_names += sort_by_hash(orchestration.seed, [name for name in names if group_by_node[name] == group])
     stage_by_node: dict[str, int] = {}
-    for rule in rollout.stages:
-        added_nodes = order[len(stage_by_node) : selection_size(rule, len(order))]
+    for stage in rollout.stages:
+        added_nodes = ordered_names[len(stage_by_node) : selection_size(stage, len(ordered_names))]
         stage_by_node |= dict.fromkeys(added_nodes, max(stage_by_node.values(), default=0) + 1)
     return dict(sorted(stage_by_node.items()))
 
 
 def max_nodes(rule: SafetyLimits, active_nodes: int) -> int:
-    """Return how many nodes may have faults at once, which is `limits.MAX_NODES` if there is no limit.
+    """Return how many nodes may have faults at once. If `rule` sets no limit, return `limits.MAX_NODES`.
 
-    A percentage refers to the active nodes and is rounded down, to at least one.
+    A percentage of `active_nodes` is converted to a count by rounding down, and allows at least one node.
     """
     limit = limits.MAX_NODES
     if rule.max_nodes is not None:
@@ -106,7 +106,7 @@ def max_nodes(rule: SafetyLimits, active_nodes: int) -> int:
 
 
 def unavailable_reason(node: Node) -> str:
-    """Return why a node accepts no new runs, or an empty string if it does."""
+    """Return why a node accepts no new runs, or an empty string if it accepts them."""
     if node.status is not NodeStatus.ACTIVE:
         return f"{node.status} ({node.reasons[0]})" if node.reasons else str(node.status)
     return "drained" if node.drained else ""

@@ -1,6 +1,8 @@
-"""The report that the analyst sends every second, for metrics, health scores and status displays.
+"""The report that the analyst sends to the main process every second, for metrics, health scores and status displays.
 
-The *analyst* is the child process that detects anomalies (*incidents*) and makes short-term forecasts (*insights*).
+The *analyst* is the child process that detects anomalies (*incidents*) and makes short-term forecasts (*insights*). An
+insight is *due* once the time that it predicts has passed and the actual value is known. An incident is *explained* if
+an injected fault accounts for it.
 """
 
 from __future__ import annotations
@@ -19,14 +21,13 @@ FORECAST_METRICS: Final = ("total_events", "error_ratio", "latency_p95", *EXHAUS
 """The metrics for which the analyst generates insights (short-term forecasts)."""
 
 TOO_FEW_MINUTES: Final = "tooFewMinutes"
+"""Too few minutes without faults were recorded."""
 TOO_MANY_GAPS: Final = "gaps"
+"""The time series has too many gaps."""
 MODEL_FIT_FAILED: Final = "model"
+"""One of the candidate models could not be fitted and was skipped."""
 FORECAST_FAILURE_REASONS: Final = (TOO_FEW_MINUTES, TOO_MANY_GAPS, MODEL_FIT_FAILED)
-"""The reasons why a forecast can fail.
-
-In order: too few minutes without faults were recorded; the series has too many gaps; one of the candidate models could
-not be fitted and was skipped.
-"""
+"""The reasons why a forecast can fail."""
 
 
 class LatestComponents(Record, frozen=True):
@@ -40,13 +41,14 @@ class LatestComponents(Record, frozen=True):
 
 
 COMPONENTS: Final = LatestComponents.__struct_fields__
+"""The field names of `LatestComponents`."""
 
 
 class AnalystReport(Record, frozen=True, tag=True):
     """The analyst's periodic report. A value of NaN means unknown."""
 
     anomalies: tuple[tuple[str, str, bool, int], ...] = ()
-    """The incidents since the analyst started, counted by group.
+    """The number of incidents since the analyst started, for each combination of type, severity and explanation.
 
     Each item is (type, severity, whether a fault explains the incidents, number of incidents).
     """
@@ -57,17 +59,20 @@ class AnalystReport(Record, frozen=True, tag=True):
     analyzed_until: float = 0.0
     """The time up to which every minute has been analyzed, in seconds since the epoch."""
     unexplained_incidents: tuple[tuple[float, str], ...] = ()
-    """The start time and description of the most severe incidents that no fault explains."""
+    """The most severe incidents that no fault explains, each as (start time, description)."""
     usual_latency_ms: float = math.nan
     """The usual 95th percentile of latency, in milliseconds."""
     predictions: int = 0
     """The number of insights generated since the analyst started."""
     forecast_error: float = math.nan
-    """The median error ratio of the newest insights that can already be compared with the actual value."""
+    """The median forecast error of the newest due insights.
+
+    Each error is scaled so that 1 means that the actual value was on the edge of the prediction interval.
+    """
     forecast_coverage: float = math.nan
-    """The fraction of insights whose prediction interval contained the actual value, among those that are due."""
+    """The fraction of due insights whose prediction interval contained the actual value."""
     due_insights: dict[str, Insight] = field(default_factory=dict)
-    """For each metric, the newest insight that is due: its forecast time has passed and the actual value is known."""
+    """The newest due insight, by metric."""
     pending_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest insight that is not yet due, by metric."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
@@ -75,6 +80,6 @@ class AnalystReport(Record, frozen=True, tag=True):
     forecast_failures: dict[str, int] = field(default_factory=dict)
     """The number of failed forecasts, by reason (`FORECAST_FAILURE_REASONS`)."""
     dropped_events: dict[str, int] = field(default_factory=dict)
-    """The number of dropped events, by reason."""
+    """The number of traffic events that were dropped instead of recorded, by reason."""
     detection_delays: list[int] = field(default_factory=list)
     """A packed `LogHistogram` of the delays, in milliseconds, from the start of a fault to the resulting incident."""

@@ -1,5 +1,7 @@
 """The backend interface of the HTTP API: everything that the API needs from its peer.
 
+A *peer* is a running raftchaos instance. The cluster's registry and experiments refer to a peer as a *node*.
+
 The peer implements `PeerServices`. The API and its tests know nothing else about a peer. All methods are called from
 the event loop's thread. Properties and synchronous methods are cheap, do no I/O and never raise. Coroutines raise only
 subclasses of `RaftchaosError`.
@@ -8,9 +10,8 @@ The module also defines the data classes that these methods exchange, and the fu
 write into an error.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
-faults. The *undo journal* is the file that records how to revert each fault, and a *lease* is the time until which a
-node may keep faults active. A *clustered upstream* is a service with several servers, each of which needs its own
-proxy.
+faults. The *undo journal* is the file that records how to revert each fault. A *lease* is the time until which a node
+may keep faults active. A *clustered upstream* is a service with several servers, each of which needs its own proxy.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 LAST_EVENT_NUMBER = 2**31 - 1
-"""An upper bound on event numbers. An `EventId` with this number comes after all events of its index."""
+"""An upper bound on `EventId.number`. An ID with this number sorts after all events with the same log index."""
 _MAX_DIGITS = 19
 
 
@@ -71,11 +72,11 @@ class EventId:
 
 @dataclass(frozen=True, slots=True)
 class EventGap:
-    """A marker for missing events in a stream, which the peer has dropped or never saw.
+    """A marker for events that are missing from a stream, because the peer has dropped them or never saw them.
 
     A reader that needs the missing information has to fetch the tasks again. `after` is the position of the last event
-    that the reader got. `before` is the position of the next event in the stream, or the newest position that the peer
-    knows.
+    that the reader received. `before` is the position of the next event in the stream, or the newest position that the
+    peer knows.
     """
 
     after: EventId
@@ -88,9 +89,15 @@ class DriftReport:
 
     observed: tuple[ObservedFault, ...] = ()
     mismatches: tuple[str, ...] = ()
-    """The identifying mark of each fault that disagreed with the undo journal in two consecutive checks."""
+    """The state of each fault that disagreed with the undo journal in two consecutive checks.
+
+    Each state is an `ObservedFault.mark`, such as `missing` or `leftOver`.
+    """
     orphans: int = 0
-    """The number of task faults that were active without a lease or an undo record in two consecutive checks."""
+    """The number of faults that two consecutive checks found active without a lease or an undo record.
+
+    Only faults that belong to a task are counted.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,17 +123,17 @@ class ProxyRecord:
     cluster_ports: str = ""
     """For a clustered upstream, the port range (`HOST:FIRST-LAST`) for the proxies of its servers. Otherwise empty."""
     bootstrap_proxy: str = ""
-    """For a proxy of one server of a clustered upstream, the name of the proxy that clients contact first.
+    """If this proxy serves one server of a clustered upstream, the name of the proxy that clients contact first.
 
-    That proxy's `cluster_ports` contains this proxy's port. This proxy's `upstream` is empty until a server is assigned
-    to it.
+    This proxy's port lies within the bootstrap proxy's `cluster_ports`. This proxy's `upstream` is empty until a server
+    is assigned to it.
     """
     problems: tuple[str, ...] = ()
     """The reasons why clients of a clustered upstream may bypass the proxies."""
 
     @property
     def sees_decrypted_traffic(self) -> bool:
-        """Whether the proxy sees the plaintext of traffic that TLS protects on either side."""
+        """Whether the proxy sees the plaintext of TLS traffic, because it uses TLS with its clients or its upstream."""
         return bool(self.certificate) or self.upstream.startswith(HTTPS_PREFIX)
 
 
@@ -155,7 +162,8 @@ class PeerHealth:
 class AccessServices(Protocol):
     """The management of tokens and certificates.
 
-    Writes wait and raise like those of `PeerServices`. Without TLS (`--insecure`) they raise `Refused`.
+    These methods write to the replicated log, with the same timeout and errors as the writes of `PeerServices`. If the
+    peer runs without TLS (`--insecure`), they raise `Refused`.
     """
 
     @property
@@ -172,7 +180,7 @@ class AccessServices(Protocol):
         ...
 
     async def create_certificate(self, name: str, role: str, seconds: float, request: str) -> tuple[str, str]:
-        """Issue a client certificate, which is listed and revoked like a token.
+        """Issue a client certificate. It appears in the list of API tokens, and `revoke_token` revokes it.
 
         Args:
             request: A PKCS #10 certificate request in PEM format.
@@ -210,9 +218,10 @@ class AnalystServices(Protocol):
     """The peer's analyst: the child process that records metrics and answers analytics queries."""
 
     async def query(self, what: str, **fields: Any) -> bytes:
-        """Return the response to a query: JSON for the API, or aggregates in their wire format for other peers.
+        """Return the encoded response to a query.
 
-        If the analyst rejects the query, its error is raised here.
+        The response is JSON if it is meant for an API client. If it is meant for another peer, it holds aggregated data
+        in the format that peers exchange. If the analyst rejects the query, its error is raised here.
 
         Args:
             what: The kind of query.
@@ -232,7 +241,7 @@ class OtherPeers(Protocol):
     ) -> FanoutResult:
         """Request `path` under /analytics from all other peers, or from `nodes`, in parallel and with a timeout.
 
-        A peer that does not answer, or whose response is too long, is reported in the result.
+        A peer that does not answer, or whose response is too long, is listed in the result's `unanswered`.
 
         Raises:
             Busy: If too many such queries are in flight.
@@ -240,15 +249,15 @@ class OtherPeers(Protocol):
         ...
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
-        """Forward a request to a node's peer, and return the JSON response.
+        """Forward a request to the peer named `node`, and return the JSON response.
 
-        The other peer sees this peer as the caller. If it rejects the request, its error is raised here.
+        The other peer sees this peer as the caller. If the other peer rejects the request, its error is raised here.
 
         Args:
             target: The request's path and query string.
 
         Raises:
-            Unreachable: If the peer cannot be reached.
+            Unreachable: If the other peer cannot be reached.
         """
         ...
 
@@ -306,7 +315,7 @@ class PeerServices(Protocol):
 
     @property
     def analyst(self) -> AnalystServices:
-        """The process that analyzes this peer's recordings."""
+        """The child process that records this peer's metrics and answers analytics queries."""
         ...
 
     @property
@@ -365,7 +374,7 @@ class PeerServices(Protocol):
         ...
 
     async def observed_faults(self) -> Sequence[ObservedFault]:
-        """Read this peer's faults back from the system, and compare them with the undo journal."""
+        """Inspect the machine for this peer's faults, and compare what is found with the undo journal."""
         ...
 
     @property
@@ -409,7 +418,7 @@ class PeerServices(Protocol):
         ...
 
     async def execute(self, command: Command) -> ProposalResult:
-        """Replicate a command on behalf of the current caller. Use this for writes that have no dedicated method."""
+        """Replicate a command on behalf of the current API caller. Use this for writes without a dedicated method."""
         ...
 
     # Tasks
@@ -425,10 +434,10 @@ class PeerServices(Protocol):
         ...
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
-        """Ask every target node whether it can run its steps, and return the nodes' dry-run details.
+        """Ask every target node whether it can run its steps, and return each node's description of their consequences.
 
-        The call changes nothing, and does not wait for nodes that are known to be down. An existing task is not checked
-        again.
+        The call changes nothing, and does not wait for nodes that are known to be down. If a task with the ID `task`
+        already exists, the check is skipped.
 
         Raises:
             Refused: If a target cannot run its steps, or is active but does not answer.
@@ -436,14 +445,14 @@ class PeerServices(Protocol):
         ...
 
     async def submit(self, task: str, orchestration: ResolvedOrchestration) -> ProposalResult:
-        """Accept an experiment as the task with this ID.
+        """Accept an experiment, and give the resulting task the ID `task`.
 
         The ID is an idempotency key: submitting the same experiment again returns the existing task.
 
         Raises:
-            Conflict: If the ID belongs to another experiment, or to a task that has left the history.
+            Conflict: If the ID belongs to another experiment, or to a finished task that is no longer retained.
             Halted: If the cluster is halted.
-            Refused: If the experiment is not admitted.
+            Refused: If the cluster's admission checks reject the experiment.
         """
         ...
 
@@ -453,7 +462,7 @@ class PeerServices(Protocol):
         """Remove a voter or observer from the registry and from the Raft membership. The call is idempotent.
 
         Raises:
-            Refused: If the node has live runs, or is the last voter.
+            Refused: If the node has runs whose faults may be active, or is the last voter.
         """
         ...
 
@@ -469,11 +478,11 @@ class PeerServices(Protocol):
     async def join(self, body: JoinBody) -> JoinAnswer:
         """Add a new peer to the cluster. The call is idempotent.
 
-        The new peer must already have proved that it holds the join token, or the caller must be allowed to admit
-        peers.
+        The request must already be authorized: either the new peer has proved that it holds the join token, or the API
+        caller is allowed to admit peers.
 
         Raises:
-            Conflict: If the name belongs to another data directory.
+            Conflict: If a peer with a different data directory already has this name.
         """
         ...
 
@@ -482,8 +491,8 @@ class PeerServices(Protocol):
     async def halt(self, reason: str, halt_id: str = "") -> HaltAnswer:
         """Halt the cluster. This works without a quorum and never raises `NoQuorum`.
 
-        The peer reverts its own faults, records the halt on disk, notifies every reachable peer, and logs the halt if
-        there is a quorum.
+        The peer reverts its own faults, records the halt on disk, and notifies every reachable peer. If there is a
+        quorum, it also writes the halt to the replicated log.
 
         Args:
             halt_id: An ID that makes the request safe to retry. If it is empty, the peer generates one.
@@ -515,8 +524,9 @@ class PeerServices(Protocol):
         If `listen` has port 0, the result contains the port that was assigned.
 
         Args:
-            files: The fields of `raftchaos.core.ports.proxy_spec.TlsFiles`, which are checked on this machine.
-            cluster: See `ProxyRecord.cluster_ports`.
+            files: The proxy's TLS settings, in the field order of `raftchaos.core.ports.proxy_spec.TlsFiles`. The files
+                that they name are checked on this machine.
+            cluster: For a clustered upstream, the port range (`HOST:FIRST-LAST`) for the proxies of its servers.
 
         Raises:
             Conflict: If a proxy with this name has other settings.
@@ -536,7 +546,7 @@ class PeerServices(Protocol):
 
 
 def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the result of an applied command, or raise the error that it names if it is a refusal.
+    """Return the result of an applied command. If the result is a refusal, raise the error that it names.
 
     A refusal is `{"ok": False, "code": ..., "error": ...}` with an optional hint. Any other keys become the details of
     the error.
@@ -549,7 +559,7 @@ def raise_for_result(result: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def no_quorum_message(status: ReplicaStatus) -> str:
-    """Return the error message for a write that found no quorum, which names the missing peers."""
+    """Return the error message for a write that found no quorum. The message names any missing peers."""
     quorum = status.quorum
     voter_count = len(quorum.voters)
     reachable_count = len(quorum.reachable)
@@ -558,6 +568,7 @@ def no_quorum_message(status: ReplicaStatus) -> str:
     if quorum.has_quorum:
         return f"no leader: {reachable_count} of {voter_count} voting peers are reachable, and an election is running"
     missing_phrase = "1 peer is missing" if quorum.missing == 1 else f"{quorum.missing} peers are missing"
+    # These voters were restored from a backup and have not caught up, so they do not count yet.
     if quorum.recovering:
         verb = "was" if len(quorum.recovering) == 1 else "were"
         restored_phrase = f"{', '.join(quorum.recovering)} {verb} restored"

@@ -1,13 +1,13 @@
-"""The interfaces between the components of a peer.
+"""The interfaces between the components of a peer (a running raftchaos instance).
 
 The components (api, agent, telemetry, faults, proxy, consensus) never import one another. Each depends on the protocols
-defined here instead. The replicated log and the data plane's control interface have in-memory fakes in
-`tests/support/fakes`, which pass the same conformance suites as the real implementations.
+defined here instead. `tests/support/fakes` has in-memory fakes of `ReplicatedLog` and `ProxyControl`. The fakes pass
+the same conformance suites as the real implementations.
 
 The *data plane* is the process that runs the proxies. A *lease* is the time until which faults may stay active. The
 *undo journal* is the file that records how to revert each fault, and the *reaper* is the watchdog process that reverts
 all faults if the main process dies or the lease expires. A *task* is an accepted experiment, and a *run* is one step of
-a task on this node. The *effects* of a fault are counters of what it did.
+a task on one peer. Experiments refer to a peer as a *node*. The *effects* of a fault are counters of what it did.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ class CommittedEntry(NamedTuple):
     wall_ms: int
     """The time at which the leader appended the entry, in milliseconds since the Unix epoch.
 
-    The time may be earlier than that of the previous entry. While any task is unfinished, the state machine then uses
-    the previous entry's time instead.
+    This time can be earlier than the previous entry's. In that case, the state machine uses the previous entry's time
+    instead if any task is unfinished.
     """
     command: bytes
     """The command, as encoded by `raftchaos.core.fsm.commands.encode`."""
@@ -82,13 +82,13 @@ class ReplicaStatus(Struct, frozen=True):
     """`leader`, `follower`, `candidate`, or `observer` for a member that does not vote."""
     term: int
     leader: str | None
-    """The name of the leader of this peer's term, if it is known."""
+    """The name of the leader in this peer's current term, or None if it is unknown."""
     commit_index: int
     applied_index: int
     last_index: int
     quorum: Quorum
     ready: bool
-    """Whether this peer knows a leader and has applied everything that was committed when it started."""
+    """Whether this peer knows a leader and has applied all entries that were committed before the peer started."""
     leader_ready: bool
     """Whether this peer leads and has applied an entry of its own term."""
     observers: tuple[str, ...] = ()
@@ -146,7 +146,9 @@ class ReplicatedLog(Protocol):
         ...
 
     async def read_barrier(self, *, timeout: float) -> int:
-        """Obtain a linearizable read index, and return it once this peer has applied it.
+        """Wait until this peer has applied everything that was committed before the call, and return the log index.
+
+        This is Raft's ReadIndex, which makes a subsequent read linearizable.
 
         Raises:
             NoQuorum: If no leader confirms the index in time.
@@ -156,8 +158,8 @@ class ReplicatedLog(Protocol):
     async def confirm_leadership(self, *, timeout: float) -> int:
         """Confirm with a majority that this peer still leads, and return the commit index.
 
-        The leader sends a new message after this call, and a majority of voters must answer it in the current term.
-        Concurrent callers share one round of messages.
+        A majority of voters must answer, in the current term, a message that was sent after this call began. Concurrent
+        callers share one round of messages.
 
         Raises:
             NoQuorum: If the leadership cannot be confirmed.
@@ -176,7 +178,7 @@ class ReplicatedLog(Protocol):
         ...
 
     def on_applied(self, callback: Callable[[], None]) -> None:
-        """Register a callback that runs after each batch of applied entries and after each restore."""
+        """Register a callback that runs after each batch of applied entries and after a snapshot is restored."""
         ...
 
     def on_change(self, callback: Callable[[], None]) -> None:
@@ -196,8 +198,9 @@ class ReplicatedLog(Protocol):
         ...
 
     async def remove_member(self, name: str, *, timeout: float) -> None:
-        """Remove a voter or observer. Only the leader may call this. A leader that removes itself hands over
-        leadership.
+        """Remove a voter or observer. Only the leader may call this.
+
+        A leader that removes itself first hands over leadership.
         """
         ...
 
@@ -219,21 +222,24 @@ class Lease(Protocol):
 
     @property
     def end(self) -> float:
-        """The expiry time in seconds of `Clock.boot()`, which may have passed. It is 0.0 before the first lease."""
+        """The expiry time, in seconds on `Clock.boot()`. It can be in the past, and is 0.0 before the first lease."""
         ...
 
     @property
     def epoch(self) -> int:
-        """The number of the lease, or 0 before the first. An expired lease is never extended; a new epoch begins."""
+        """The lease's sequence number, or 0 before the first lease.
+
+        An expired lease is never extended. It is replaced by a lease with a new epoch.
+        """
         ...
 
     def is_valid(self, now: float) -> bool:
-        """Return whether a fault may be injected at this time of `Clock.boot()`."""
+        """Return whether a fault may be injected at `now`, a reading of `Clock.boot()`."""
         ...
 
 
 class HasFileno(Protocol):
-    """An open socket of which only the file descriptor is needed."""
+    """An open socket, reduced to the methods for getting its file descriptor and closing it."""
 
     def fileno(self) -> int:
         """Return the file descriptor."""
@@ -249,7 +255,7 @@ class ProxyControl(Protocol):
 
     The implementation keeps the *desired state* (proxies and faults) and resends it to a restarted data plane, except
     for faults whose lease has expired. A `key` identifies one `FaultSpec`. Every method raises `RaftchaosError` if the
-    data plane fails to carry it out.
+    data plane fails to perform the operation.
     """
 
     @property
@@ -287,7 +293,7 @@ class ProxyControl(Protocol):
         ...
 
     async def effects(self) -> dict[str, dict[str, int]]:
-        """Return the effect counters of all active faults, and of reverted ones until `forget` is called, by key.
+        """Return the effect counters of each fault, by key. Reverted faults are included until `forget` is called.
 
         The counter `touched` is the number of requests or connections that a fault affected.
         """
@@ -306,10 +312,10 @@ class ProxyControl(Protocol):
         ...
 
     async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Send new trials to the `explore` faults with the keys `<key_prefix>@<proxy>`, and return their results.
+        """Send new trials to the data plane, and return the results of the trials since the last call.
 
-        A *trial* is one request with a chosen set of faults. The report covers the time since the last call, and is
-        empty if there are no such faults.
+        A *trial* is one request with a chosen set of faults. Trials are carried out by the faults of type `explore`
+        whose keys are `<key_prefix>@<proxy>`. The report is empty if no fault has such a key.
 
         Args:
             assignment: The trials that replace the current ones. With None, the current ones stay until they expire.
@@ -333,7 +339,10 @@ class ProxyControl(Protocol):
         ...
 
     async def take_sockets(self) -> dict[str, HasFileno]:
-        """Return the listening sockets of a data plane that outlived its main process, by proxy name, or {}."""
+        """Take over the listening sockets of a data plane that outlived the previous main process.
+
+        Return the sockets by proxy name, or {} if there is no such data plane.
+        """
         ...
 
     @property
@@ -359,7 +368,7 @@ class RevertResult:
     """The result of reverting a run."""
 
     ok: bool
-    """Whether all faults are reverted and the undo journal records that."""
+    """Whether all faults are reverted and are marked as reverted in the undo journal."""
     effects: tuple[dict[str, int], ...]
     """The effects of each fault, in the step's order.
 
@@ -370,7 +379,7 @@ class RevertResult:
 
 
 DryRunDetails = Sequence[Mapping[str, str]]
-"""For each step of an experiment, each node's description of the consequences that the step does not spell out."""
+"""For each step of an experiment, a description of what the step would do on each node, by node name."""
 
 
 class RunExecutor(Protocol):
@@ -404,7 +413,7 @@ class RunExecutor(Protocol):
         ...
 
     async def dry_run(self, step: ResolvedStep) -> tuple[str, ...]:
-        """Describe, for each fault and target, the consequences that the step does not spell out.
+        """Describe what each fault of a step would do to each target, beyond what the fault's parameters already say.
 
         An example is how many bytes a fault would write, and to which file system. The call changes nothing, and raises
         the same errors as `resolve`.
@@ -417,11 +426,12 @@ class RunExecutor(Protocol):
         """Write the undo record, inject all faults of a step, and return once they are active.
 
         Args:
-            permit: Called under the undo journal's lock. It returns the lease's expiry time or raises `Refused`.
+            permit: A callback that confirms that the faults may still be injected. It is called while the undo journal
+                is locked, and returns the lease's expiry time or raises `Refused`.
 
         Raises:
             Refused: If `permit` raised it, in which case nothing was injected.
-            RaftchaosError: After any other error a fault may be active, so the caller must call `revert`.
+            RaftchaosError: On any other failure. A fault may then be active, so the caller must call `revert`.
         """
         ...
 
@@ -443,27 +453,28 @@ class RunExecutor(Protocol):
         ...
 
     def one_shot_outcomes(self) -> dict[str, bool]:
-        """Return whether each one-shot run (such as a kill) in the undo journal is known to have taken effect.
+        """For each one-shot run in the undo journal, return whether its action is known to have been performed.
 
-        False means that the outcome is unknown: the peer may have exited between performing the action and recording
-        it.
+        A *one-shot* run performs an action that cannot be reverted, such as killing a process. False means that the
+        outcome is unknown: the peer may have exited between performing the action and recording it.
         """
         ...
 
     def describe_ineffective_faults(self, run: str) -> str | None:
-        """Return a sentence that names the faults without any effect in a reverted run, or None if there are none."""
+        """Return a sentence that lists a reverted run's faults that had no effect, or None if there are none."""
         ...
 
     def reverted_runs(self) -> dict[str, tuple[dict[str, int], ...]]:
-        """Return the effects of each run that the undo journal marks as reverted, whether by this process or the
-        reaper.
+        """Return the effects of each run that the undo journal marks as reverted.
+
+        This includes the runs that the reaper reverted.
         """
         ...
 
     def unfinished_runs(self) -> frozenset[str]:
-        """Return the runs whose undo record is still open."""
+        """Return the runs that have an undo record but are not yet marked as reverted."""
         ...
 
     async def forget(self, run: str) -> None:
-        """Drop a run's undo record and counters, once the cluster has recorded its end."""
+        """Drop a run's undo record and counters. Call this once the cluster has recorded the end of the run."""
         ...

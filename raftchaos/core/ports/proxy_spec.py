@@ -1,7 +1,8 @@
 """The specifications of proxies and faults that the main process sends to the data plane (the proxy process).
 
-They are validated when they are decoded, so the receiver does not have to check them. Each fault is covered by a
-*lease*: a deadline at which the fault is reverted unless the lease is renewed.
+Both processes belong to a *peer*, a running raftchaos instance. The specifications are validated when they are decoded,
+so the receiver does not have to check them. Each fault is covered by a *lease*: a deadline at which the fault is
+reverted unless the lease is renewed.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"
-"""The lease that the raftchaos cluster gives to the node. It covers the faults of experiments."""
+"""The lease that the raftchaos cluster grants to this peer. It covers the faults of experiments."""
 MAIN_LEASE: Final = "main"
 """The lease that the main process renews for as long as it runs, regardless of the cluster.
 
@@ -24,7 +25,7 @@ It covers the faults that are injected through the toxiproxy API.
 LEASES: Final = (NODE_LEASE, MAIN_LEASE)
 
 AUTO_CERTIFICATE: Final = "auto"
-"""A certificate path that tells the peer to generate a certificate for the host of an `https://` upstream."""
+"""A special value for a certificate path. It tells the peer to generate a certificate for the `https://` upstream."""
 
 INNER_TLS_MODES: Final = ("starttls", "refuse")
 """The ways to handle TLS that starts inside a PostgreSQL or MySQL connection.
@@ -46,17 +47,17 @@ class TlsFiles(NamedTuple):
     key: str = ""
     """The certificate's private key."""
     ca: str = ""
-    """The CAs that verify an `https://` upstream, instead of the system's."""
+    """The CA certificates with which to verify an `https://` upstream. They replace the system's CAs."""
     client_certificate: str = ""
     """The certificate that the proxy presents to an `https://` upstream, with its key in the same file."""
     tls: str = ""
-    """One of `INNER_TLS_MODES` for TLS that begins within a protocol, or empty to relay it unchanged."""
+    """How to handle TLS that starts inside a connection: one of `INNER_TLS_MODES`, or empty to relay it unchanged."""
 
 
 class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
     """A proxied cluster: a service whose servers announce their addresses to clients, so each server needs a proxy.
 
-    An invalid address raises `UsageError`.
+    The constructor raises `UsageError` if an address is invalid.
     """
 
     name: Text
@@ -87,7 +88,7 @@ class AnnouncedServers(Record, frozen=True, forbid_unknown_fields=False):
 class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """A proxy that listens on `HOST:PORT` and forwards to `HOST:PORT` or `https://HOST[:PORT]`.
 
-    An invalid address raises `UsageError`.
+    The constructor raises `UsageError` if an address is invalid.
     """
 
     name: Text
@@ -108,15 +109,15 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     cluster: ClusterSpec | None = None
     """The proxied cluster that this proxy belongs to."""
     server_number: int = 0
-    """The proxy's position in the cluster's port range, starting at 1, which selects the server to forward to.
+    """The proxy's position in `cluster.ports`, starting at 1. Proxy N forwards to the Nth announced server.
 
-    A proxy with the number 0 forwards to `upstream`.
+    If the number is 0, the proxy forwards to `upstream` instead.
     """
     pod_port_group: str = ""
-    """The name of the proxy's group, if the proxy is transparent and intercepts all connections of a pod to one port.
+    """For a transparent proxy that intercepts a pod's outgoing connections to one port, the name of its group.
 
-    All proxies for the same pod and port form a group. Each connection goes to the group's proxy for the service that
-    the client asks for.
+    All proxies for the same pod and port form a group, with one proxy per destination host. Each connection is handed
+    to the proxy whose host the client names in its TLS ClientHello.
     """
 
     def __post_init__(self) -> None:
@@ -125,7 +126,10 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
 
     @property
     def detects_pinning(self) -> bool:
-        """Whether the proxy detects clients that reject its certificate, and relays their traffic undecrypted."""
+        """Whether the proxy detects certificate pinning: clients that reject the proxy's certificate.
+
+        The traffic of such clients is relayed without decryption.
+        """
         _, _, upstream_uses_tls = parse_service(self.upstream)
         return bool(upstream_uses_tls and self.certificate and not self.tls)
 
@@ -143,12 +147,15 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     proxy: Text
     """The name of the proxy."""
     parameters: dict[str, Any]
-    """The fault's parameters, named as in documents."""
+    """The fault's parameters, with the names that experiment documents use."""
     seed: int
     lease_end: BootTime
-    """The expiry time of the lease when this specification was made."""
+    """The expiry time that the lease had when this specification was created."""
     first_injected_at: BootTime = 0.0
-    """The time of the first injection, or 0 for now. It keeps on/off cycles in phase if the data plane restarts."""
+    """The time at which the fault was first injected, or 0 if this is the first injection.
+
+    A fault that switches on and off periodically uses this time to keep its schedule if the data plane restarts.
+    """
     lease: LeaseName = NODE_LEASE
     """The lease that covers the fault."""
     exempt_probes: tuple[KubeletProbe, ...] = ()

@@ -44,6 +44,7 @@ class ToxiproxyBackend(Protocol):
         """Start a proxy.
 
         Args:
+            name: The proxy's name within raftchaos.
             called: The proxy's name in the toxiproxy API.
             keep: Whether to write the proxy to disk now. Otherwise it survives a restart only after `persist`.
 
@@ -89,14 +90,14 @@ class UnmanagedFaultBackend(Protocol):
     """The unmanaged faults. A method that fails raises `RaftchaosError` and changes nothing."""
 
     def active_keys(self) -> Set[str]:
-        """Return the keys of the active faults.
+        """Return the keys that `inject` returned for the faults that are still active.
 
         A key can disappear without a call to `revert`, because faults also end on a halt or if the main process stalls.
         """
         ...
 
     async def inject(self, label: str, proxy: str, faults: Sequence[RequestedFault]) -> str:
-        """Inject faults into a proxy and return their key, which contains `label`.
+        """Inject faults into a proxy, and return one key that identifies them all. The key contains `label`.
 
         Raises:
             Halted: If a halt is in effect.

@@ -31,25 +31,28 @@ def active_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
     """Return how long a fault with this pulse was active in the first `elapsed_ms` after its start."""
     if pulse is None:
         return elapsed_ms
-    delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse)
-    cycles, remainder_ms = divmod(max(0, elapsed_ms - delay_ms), pulse_ms + gap_ms)
-    return cycles * pulse_ms + min(remainder_ms, pulse_ms)
+    delay_ms, active_period_ms, dormant_period_ms = pulse_timing_ms(pulse)
+    cycles, remainder_ms = divmod(max(0, elapsed_ms - delay_ms), active_period_ms + dormant_period_ms)
+    return cycles * active_period_ms + min(remainder_ms, active_period_ms)
 
 
 def dormant_ms(elapsed_ms: int, pulse: Pulse | None) -> int:
-    """Return how long a pulsed fault has been dormant after `elapsed_ms`, or 0 if it was never active."""
+    """Return how long a fault's current dormant period has lasted, `elapsed_ms` after the fault's start.
+
+    Return 0 if the fault is active at that time, is still in its initial delay, or has no pulse.
+    """
     if pulse is None:
         return 0
-    delay_ms, pulse_ms, gap_ms = pulse_timing_ms(pulse)
+    delay_ms, active_period_ms, dormant_period_ms = pulse_timing_ms(pulse)
     if elapsed_ms <= delay_ms:
         return 0
     # The position runs from 1 to the cycle's length, so that the end of a cycle still belongs to that cycle.
-    position_in_cycle = (elapsed_ms - delay_ms - 1) % (pulse_ms + gap_ms) + 1
-    return max(0, position_in_cycle - pulse_ms)
+    position_in_cycle = (elapsed_ms - delay_ms - 1) % (active_period_ms + dormant_period_ms) + 1
+    return max(0, position_in_cycle - active_period_ms)
 
 
 def common_pulse(step: ResolvedStep) -> Pulse | None:
-    """Return the pulse that all faults of a step share, or None if they differ or have no pulse."""
+    """Return the pulse shared by all faults of an experiment's step, or None if the faults do not share one."""
     pulses = [fault.common.pulse for fault in step.faults]
     return pulses[0] if all(pulse == pulses[0] for pulse in pulses) else None
 

@@ -10,19 +10,20 @@ from msgspec.structs import replace
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
 
 MAX_GAP_SECONDS: Final = 120.0
-"""Two anomalies on different nodes are one incident if the second starts at most this long after the first ended."""
+"""Anomalies on different nodes can be merged if the second starts at most this long after the first ended."""
 
 
 def merge_anomalies(anomalies_by_node: Mapping[str, Iterable[Anomaly]]) -> list[Anomaly]:
-    """Merge the anomalies of all nodes, and return them with unexplained ones first, then by falling severity.
+    """Merge the anomalies of all nodes, and return them with unexplained ones first, then by descending severity.
 
     Anomalies with the same type, metric and service are merged if they overlap in time or are at most two minutes
     apart. In a merged anomaly, `nodes` lists the affected nodes by start time, and `node` is the one with the highest
     severity. The evidence and the recommended actions come from that node.
 
-    An anomaly that an injected fault explains is never merged with an unexplained one. The unexplained anomaly may show
-    that the fault reached further than intended, which users need to see. Cascading failures are merged only if they
-    followed the same path (`affected`). Resource exhaustion is never merged across nodes.
+    An anomaly is *explained* if injected faults account for it, in which case its field `expected` is true. An
+    explained anomaly is never merged with an unexplained one, because users need to see if a fault reached further than
+    intended. Cascading failures are merged only if they spread through the same services in the same order, which their
+    field `affected` lists. Resource exhaustion is never merged across nodes.
     """
     groups_by_key: dict[tuple[object, ...], list[list[Anomaly]]] = {}
     anomalies_with_nodes = [

@@ -1,7 +1,7 @@
 """The interface through which the components of a peer report counts and durations.
 
-A *peer* is a running raftchaos instance, and a *node* of the cluster. A *task* is an accepted experiment, and a *run*
-is one of its steps on one node. A peer *applies* a command when it executes that entry of the Raft log.
+A *peer* is a running raftchaos instance. Several peers form a Raft cluster. A *task* is an accepted experiment, and a
+*run* is one of its steps on one peer. A peer *applies* a command when it executes the command's entry in the Raft log.
 """
 
 from __future__ import annotations
@@ -11,30 +11,30 @@ class Meter:
     """A metrics sink that discards everything (a null object).
 
     `telemetry` provides the implementation that records the values, and is the only package that uses a metrics
-    library. All methods are cheap, never raise, and may be called at any time from the event loop's thread. Unknown
-    label values are counted as `other`, which bounds the number of time series.
+    library. All methods are cheap, never raise, and may be called at any time from the event loop's thread. String
+    arguments become metric labels. Unknown label values are counted as `other`, which bounds the number of time series.
     """
 
     def heartbeat(self, node: str) -> None:
-        """Record that this peer, as the leader, answered a ping from `node`."""
+        """Record that this peer, as the leader, answered a ping from the peer named `node`."""
 
     def step_failed(self) -> None:
-        """Record that this peer applied the failure of a step."""
+        """Record that a step has failed. Called when this peer applies the command that reports the failure."""
 
     def fault_injected(self, fault: str) -> None:
-        """Record the first injection of a run's fault on this node. `fault` is the fault's type."""
+        """Record the first injection of a run's fault on this peer. `fault` is the fault's type."""
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Record the effect of a fault that has ended on this node.
+        """Record the effect of a fault that has ended on this peer.
 
         `touched` is the number of requests, connections, packets or processes that the fault affected.
         """
 
     def revert_failed(self, fault: str) -> None:
-        """Record a failed attempt to revert a fault of this type here. The revert will be retried."""
+        """Record that this peer failed to revert a fault of the type `fault`. The revert will be retried."""
 
     def reverted(self, seconds: float) -> None:
-        """Record the time from this node's decision to end a run until all of its faults were reverted."""
+        """Record the time from this peer's decision to end a run until all of the run's faults were reverted."""
 
     def notified(self, notifier: str, result: str) -> None:
         """Record a notification attempt. `notifier` is `webhook` or `slack`, and `result` is `sent` or `failed`."""
@@ -49,13 +49,19 @@ class Meter:
         """Record how late Raft's timer fired."""
 
     def task_ended(self, mode: str, seconds: float) -> None:
-        """Record the time from a task's submission to its end. Called when this peer applies the ending command."""
+        """Record the time from a task's submission to its end. `mode` is the task's coordination mode.
+
+        Called when this peer applies the command that ends the task.
+        """
 
     def step_ended(self, result: str, seconds: float) -> None:
-        """Record the time from a step's planning to its end. Called when this peer applies the ending command."""
+        """Record the time from a step's scheduling to its end. `result` is the step's final status.
+
+        Called when this peer applies the command that ends the step.
+        """
 
     def event(self, event_type: str) -> None:
-        """Record that an event (`EventType`) was applied. Replayed events are not recorded."""
+        """Record that an applied command produced an event (`EventType`). Not called while the log is replayed."""
 
     def loop_late(self, seconds: float) -> None:
         """Record how late the event loop ran a timer."""

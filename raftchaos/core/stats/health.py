@@ -1,4 +1,4 @@
-"""The health score of a node or service, from 0 to 100. It is simple enough for the main process to compute.
+"""The health score of a node or service, from 0 to 100. It is cheap enough to compute in raftchaos's main process.
 
 The score is a weighted sum of *components* such as availability and latency (see `COMPONENT_SCALES`):
 
@@ -6,14 +6,16 @@ The score is a weighted sum of *components* such as availability and latency (se
 
 Unknown components are omitted and the other weights are rescaled, so missing data neither raises nor lowers the score.
 A component's points fall linearly from 100 at its `good` value to 0 at its `bad` value. These limits follow the idea of
-error budgets and saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6). A service that does not
-answer, or answers only with errors, must score 0 however good the other components are. Beyond `bad`, a component with
-a `fatal` value therefore loses more than its weight, again linearly. Losses are counted in whole hundredths of a point,
-so that the reported factors add up exactly.
+error budgets and saturation limits (Google, *Site Reliability Engineering*, chapters 4 and 6).
+
+A service that does not answer, or answers only with errors, must score 0 however good the other components are. Some
+components therefore also have a `fatal` value. Between `bad` and `fatal`, their loss keeps growing linearly until it
+reaches 100. The result lists each component's loss as a *factor*. Losses are rounded to hundredths of a point, so that
+the factors add up exactly to the total loss.
 
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
-`limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the leader, which may abort
-experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
+`limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the cluster's leader, which may
+abort experiments if that score is low. Users and metrics see the score of all retained spans, which cover one minute.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ TOTAL: Final = "total"
 _MAX_EXPLANATION_BYTES: Final = 120
 _MAX_EXPLAINED_FACTORS: Final = 3
 _WAITING_LATENCY_FACTOR: Final = 5.0
-"""An open request counts as waiting once it is older than this multiple of the usual latency."""
+"""A pending request lowers the `waiting` component only if it is older than this multiple of the usual latency."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,11 @@ class ComponentScale:
         return 100.0 * min(1.0, max(0.0, (self.bad - value) / (self.bad - self.good)))
 
     def loss(self, value: float, weight: float) -> float:
-        """Return how many points (0 to 100) a measurement subtracts from the score. `weight` is a share from 0 to 1."""
+        """Return how many points (0 to 100) a measurement subtracts from the score.
+
+        Args:
+            weight: This component's share of the total weight, from 0 to 1.
+        """
         fatal_fraction = (
             0.0 if math.isinf(self.fatal) else min(1.0, max(0.0, (value - self.bad) / (self.fatal - self.bad)))
         )
@@ -95,11 +101,11 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
     """Return the health of `target`, or None if all of its measurements are unknown.
 
     Args:
-        target: The name to put into the result.
+        target: The name of the node or service. It is copied into the result.
         measurements: The value of each component, or NaN if it is unknown.
 
     Raises:
-        KeyError: A component does not exist.
+        KeyError: `measurements` names a component that does not exist.
     """
     values = {name: value for name, value in measurements.items() if not math.isnan(value)}
     total_weight = sum(COMPONENT_SCALES[name].weight for name in values)
@@ -111,19 +117,19 @@ def compute_health(target: str, measurements: Mapping[str, float]) -> HealthScor
         for name, value in values.items()
     }
     rescaling = 100.0 / max(100.0, sum(raw_losses.values()))  # Scale the losses down if they add up to more than 100.
-    losses = {name: round(100 * rescaling * loss) for name, loss in raw_losses.items()}
+    loss_hundredths = {name: round(100 * rescaling * loss) for name, loss in raw_losses.items()}
     # Rounding the losses separately could push a score of 0 slightly below 0.
-    excess = max(0, sum(losses.values()) - MAX_SCORE_HUNDREDTHS)
+    excess = max(0, sum(loss_hundredths.values()) - MAX_SCORE_HUNDREDTHS)
     if excess:
-        losses[max(losses, key=lambda name: losses[name])] -= excess
+        loss_hundredths[max(loss_hundredths, key=lambda name: loss_hundredths[name])] -= excess
     factors = [
         HealthFactor(
-            name, values[name], points[name], COMPONENT_SCALES[name].weight / total_weight, -losses[name] / 100
+            name, values[name], points[name], COMPONENT_SCALES[name].weight / total_weight, -loss_hundredths[name] / 100
         )
         for name in values
     ]
     has_service_component = any(name in values for name in SERVICE_COMPONENTS)
-    score = (MAX_SCORE_HUNDREDTHS - sum(losses.values())) / 100 if has_service_component else None
+    score = (MAX_SCORE_HUNDREDTHS - sum(loss_hundredths.values())) / 100 if has_service_component else None
     return HealthScore(
         target=target,
         score=score,
@@ -145,6 +151,8 @@ class HealthReading(NamedTuple):
 
 @dataclass(slots=True)
 class _Span:
+    """The traffic of one span, or the sum of several spans."""
+
     requests: int = 0
     errors: int = 0
     answered: int = 0
@@ -155,7 +163,7 @@ class _Span:
     """Whether a fault was active on the node, which would explain a low score."""
 
     def add(self, other: RequestTotals | _Span) -> None:
-        """Add the traffic of the period that follows."""
+        """Add the traffic of a later period. Its pending requests replace the earlier ones."""
         self.requests += other.requests
         self.errors += other.errors
         self.answered += other.answered
@@ -179,7 +187,7 @@ class HealthTracker:
         """The report for the newest span that has ended."""
 
     def add(self, traffic: RequestTotals) -> None:
-        """Add the traffic that the proxies relayed in one second."""
+        """Add the traffic that the node's proxies relayed in one second."""
         self._current.add(traffic)
 
     def close_span(self, usual_ms: float, other_components: Mapping[str, float], *, fault_active: bool = False) -> None:
@@ -203,8 +211,8 @@ class HealthTracker:
     def score(self, usual_ms: float, other_components: Mapping[str, float]) -> HealthScore | None:
         """Return the health over all retained spans, or None if nothing is known.
 
-        If all requests have failed in the last two or more spans that had requests, only those spans count, because
-        earlier successes are out of date.
+        An ongoing outage is an exception. If every request has failed in the newest spans, and at least two of those
+        spans had requests, only those spans are scored. Earlier successes no longer describe the service.
         """
         failing_spans = self._trailing_spans(lambda span: span.requests == span.errors)
         spans = failing_spans if sum(span.has_requests for span in failing_spans) > 1 else self._closed
@@ -219,7 +227,7 @@ class HealthTracker:
     def _trailing_spans(self, predicate: Callable[[_Span], bool]) -> list[_Span]:
         """Return the latest consecutive spans that satisfy `predicate`, newest first.
 
-        If the oldest of these spans have no requests, they are omitted.
+        Spans without requests are trimmed from the old end of the result.
         """
         spans = list(takewhile(predicate, reversed(self._closed)))
         while spans and not spans[-1].has_requests:
@@ -229,7 +237,7 @@ class HealthTracker:
     def _service_components(self, spans: Iterable[_Span], usual_p95_ms: float) -> dict[str, float]:
         """Return the traffic-based components of the score over `spans`, with NaN for unknown values.
 
-        The waiting time always comes from the newest spans, whichever `spans` are given.
+        The `waiting` component does not depend on `spans`. It always comes from the tracker's newest spans.
         """
         total = _Span()
         for span in spans:

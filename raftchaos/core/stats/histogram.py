@@ -2,10 +2,10 @@
 
 `FixedBucketHistogram` has caller-defined upper bounds, like a Prometheus histogram.
 
-`LogHistogram` has logarithmic buckets and a relative error of 1%. The buckets are those of DDSketch (Masson, Rim &
-Lee, "DDSketch: a fast and fully-mergeable quantile sketch with relative error guarantees", VLDB 2019). Bucket b > 0
-holds the values in (m γ^(b-1), m γ^b], with m = 0.001, α = 0.01 and γ = (1 + α) / (1 - α). These values are reported as
-2 m γ^b / (γ + 1), which is off by at most the fraction α. The boundaries are fixed, so adding the counts of two
+`LogHistogram` has logarithmic buckets and a relative error of 1%. The buckets are those of DDSketch (Masson, Rim & Lee,
+"DDSketch: a fast and fully-mergeable quantile sketch with relative error guarantees", VLDB 2019). Bucket b > 0 holds
+the values in (m γ^(b-1), m γ^b], with m = 0.001, α = 0.01 and γ = (1 + α) / (1 - α). Every value in that bucket is
+reported as 2 m γ^b / (γ + 1), so its relative error is at most α. The boundaries are fixed, so adding the counts of two
 histograms merges them exactly. Any unit works; raftchaos uses milliseconds.
 """
 
@@ -27,15 +27,17 @@ MAX_VALUE: Final = 1e9
 GAMMA: Final = (1 + RELATIVE_ERROR) / (1 - RELATIVE_ERROR)
 """The ratio γ between the bounds of consecutive buckets."""
 INDEX_SCALE: Final = 1 / math.log(GAMMA)
+"""The factor that converts a natural logarithm to a logarithm to the base γ."""
 BUCKET_COUNT: Final = math.ceil(math.log(MAX_VALUE / MIN_VALUE) * INDEX_SCALE) + 1
 """The number of buckets, which are numbered from 0."""
 MAX_COUNT: Final = 2**53
 """The largest count accepted from another process. JSON and float64 hold integers up to this one exactly."""
 _INDEX_OFFSET: Final = -math.log(MIN_VALUE) * INDEX_SCALE
+"""The term that shifts bucket indexes so that MIN_VALUE has the index 0."""
 
 
 class FixedBucketHistogram:
-    """A Prometheus-style histogram: the number of observations up to each bound, and their sum."""
+    """A Prometheus-style histogram: the number of observations up to each bound, and the sum of all observations."""
 
     def __init__(self, bounds: Sequence[float]) -> None:
         self.bounds = tuple(bounds)
@@ -77,7 +79,7 @@ def quantile_rank(q: float, count: int) -> int:
 
     This is the nearest-rank method: type 1 in Hyndman & Fan, "Sample quantiles in statistical packages", 1996.
     """
-    # The small tolerance keeps a rounding error in the product from raising the rank.
+    # Without the tolerance, a floating-point error in `q * count` could raise the rank by one.
     return max(1, math.ceil(q * count - 1e-9))
 
 
@@ -100,17 +102,17 @@ class LogHistogram:
             self.counts[bucket] = self.counts.get(bucket, 0) + count
 
     def merge_packed(self, numbers: Sequence[int]) -> None:
-        """Add the counts of a packed histogram whose numbers are known to be valid.
+        """Add the counts of a trusted histogram in the form that `pack` returns.
 
-        This is much faster than `unpack`, which matters when hours of histograms are merged.
+        This skips most of the validation in `unpack` and is much faster, which matters when merging hours of data.
 
         Raises:
             UsageError: A bucket index is out of range.
         """
         counts = self.counts
         bucket = 0
-        pairs = iter(numbers)
-        for index_delta, count in zip(pairs, pairs, strict=False):
+        number_iterator = iter(numbers)
+        for index_delta, count in zip(number_iterator, number_iterator, strict=False):
             bucket += index_delta
             counts[bucket] = counts.get(bucket, 0) + count
         if bucket >= BUCKET_COUNT:
@@ -147,7 +149,10 @@ class LogHistogram:
         return sum(bucket_value(bucket) * count for bucket, count in self.counts.items())
 
     def pack(self) -> list[int]:
-        """Return the delta-encoded form: for each bucket in order, its distance from the previous one and its count."""
+        """Return the histogram as a flat list of (index delta, count) pairs, in ascending order of bucket index.
+
+        Each delta is the bucket's index minus the index of the previous bucket in the list.
+        """
         numbers: list[int] = []
         previous_bucket = 0
         for bucket in sorted(self.counts):
@@ -157,7 +162,7 @@ class LogHistogram:
 
     @staticmethod
     def decode_hook(kind: type, data: Any) -> LogHistogram:
-        """Call `unpack` with the signature of a msgspec `dec_hook`."""
+        """Adapt `unpack` to the signature of a msgspec `dec_hook`. `kind` is ignored."""
         return LogHistogram.unpack(data)
 
     @classmethod

@@ -1,4 +1,7 @@
-"""Counts, failures and latencies of the commands and queries sent to databases and brokers, by proxy and name."""
+"""Request counts, failure counts and latencies of the commands and queries sent to databases and message brokers.
+
+The statistics are grouped by the proxy that relayed the command and by the command's name.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
 from raftchaos.model.api.faults import OperationView
 
 OTHER_OPERATIONS: Final = "other"
-"""The placeholder for both the proxy and the name of operations that exceed the limit on distinct names."""
+"""The proxy name and operation name under which operations are counted once there are too many distinct names."""
 
 _Count = Annotated[int, Meta(ge=0, le=MAX_COUNT)]
 _Name = Annotated[str, Meta(max_length=limits.MAX_EVENT_NAME_LENGTH)]
@@ -27,7 +30,7 @@ class Operation(NamedTuple):
     """The name without any argument values, such as `GET` or `update orders`."""
     requests: _Count
     failed: _Count
-    """The requests that got an error or no response."""
+    """The number of requests that got an error or no response."""
     latencies: LogHistogram
     """The latencies of the answered requests, in milliseconds."""
 
@@ -45,15 +48,15 @@ Operations = Annotated[list[Operation], Meta(max_length=limits.MAX_OPERATION_NAM
 def merge_operations(*sources: Iterable[Operation]) -> list[Operation]:
     """Add up the operations that have the same proxy and name, without modifying the inputs.
 
-    The first `limits.MAX_OPERATION_NAMES` names stay distinct, and later ones are counted as OTHER_OPERATIONS. Pass a
-    running total as the first source, so that its names stay distinct.
+    The first `limits.MAX_OPERATION_NAMES` (proxy, name) pairs keep their own entries, and later ones are counted as
+    OTHER_OPERATIONS. When updating a running total, pass it as the first source, so that it keeps all of its entries.
     """
     sums: dict[tuple[str, str], Operation] = {}
     overflow_key = OTHER_OPERATIONS, OTHER_OPERATIONS
     for operation in chain.from_iterable(sources):
         key = operation.proxy, operation.name
-        distinct_names = len(sums) - 1 if overflow_key in sums else len(sums)
-        if key not in sums and distinct_names >= limits.MAX_OPERATION_NAMES:
+        distinct_key_count = len(sums) - 1 if overflow_key in sums else len(sums)
+        if key not in sums and distinct_key_count >= limits.MAX_OPERATION_NAMES:
             key = overflow_key
         total = sums.get(key) or Operation(*key, 0, 0, LogHistogram())
         total.latencies.merge(operation.latencies)

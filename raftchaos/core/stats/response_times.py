@@ -1,4 +1,7 @@
-"""Percentiles of a probe's response times before, during and after the faults."""
+"""Percentiles of a probe's response times before, during and after an experiment's faults.
+
+A *probe* is a repeated check of a service, such as an HTTP request.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,8 @@ def response_times(
 
     Args:
         requests: The start time and the latency of each request, both in milliseconds.
-        runs: The runs that injected the faults. A *run* is one step of an experiment on one node.
+        runs: The runs that injected the faults. A *run* is one step of an experiment on one node. Its faults were
+            active from the timestamp `active_ms` until the timestamp `ended_ms`.
     """
     intervals = merge_intervals((run.active_ms, run.ended_ms) for run in runs if run.active_ms and run.ended_ms)
     latencies_by_phase: tuple[list[int], ...] = [], [], []
@@ -52,7 +56,7 @@ def _phase_at(at_ms: int, fault_intervals: Sequence[Interval]) -> int | None:
 def _percentiles(sorted_latencies: Sequence[int]) -> ResponseTimePercentiles | None:
     """Return the nearest-rank p50, p95 and p99, or None if there are no latencies above 0.
 
-    Some probes, such as health probes, take no measurable time.
+    All latencies are 0 for probes that take no measurable time, such as health probes.
     """
     if not sorted_latencies or not sorted_latencies[-1]:
         return None

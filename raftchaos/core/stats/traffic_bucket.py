@@ -2,9 +2,9 @@
 
 An *event* is a request or another occurrence, such as a rate limit being hit. A bucket counts events by *dimension*
 (type, endpoint, status and so on) and holds a latency histogram per endpoint. The data plane (the proxy process)
-produces one bucket per second, the main process forwards its bytes unchanged, and the *analyst* (the process that
-records metrics) adds the buckets up. Nodes also exchange recorded traffic in the form of buckets. A *load* is synthetic
-traffic that raftchaos sends.
+produces one bucket per second. The main process forwards each encoded bucket unchanged to the *analyst* (the process
+that records metrics), which adds the buckets up. Nodes also exchange recorded traffic in the form of buckets. A *load*
+is synthetic traffic that raftchaos sends.
 
 `BucketClock` converts the timestamps of another process's buckets to the clock of the replicated log.
 """
@@ -46,9 +46,9 @@ LOAD: Final = "load"
 Loads have buckets of their own, in which the endpoint is "load <name>".
 """
 SAMPLED: Final = "sampled"
-"""The group of requests that were selected by a fault that applies to only a sample of the requests."""
+"""The group of requests that a sampling fault selected. A *sampling fault* affects only a fraction of requests."""
 CONTROL: Final = "control"
-"""The group of requests that such a fault did not select."""
+"""The control group: the requests that a sampling fault did not select."""
 RATE_LIMITED: Final = "rate_limited"
 SHAPED: Final = "shaped"
 """The event type for traffic that a fault delayed or throttled."""
@@ -64,13 +64,16 @@ EventCounts = dict[_Name, tuple[_Count, _Count]]
 T = TypeVar("T")
 
 PROXY_BUCKET_LAG_MS: Final = 2_000
-"""The average time from the start of a data plane's bucket until the main process receives it."""
+"""The average time from the start of a bucket in the data plane until the main process receives the bucket."""
 LOAD_BUCKET_LAG_MS: Final = 1_000
-"""The same delay for the buckets of a load."""
+"""The average time from the start of a load's bucket until the main process receives the bucket."""
 _MAX_OFFSET_JITTER_MS: Final = 3_000
-"""If the offset between the two clocks changes by more than this, one clock is assumed to have been adjusted."""
+"""The largest change in `BucketClock`'s measured offset that is ignored as jitter.
+
+A larger change is taken to mean that one of the two clocks was adjusted.
+"""
 _NEGLIGIBLE_OFFSET_MS: Final = 1_500
-"""A smaller offset counts as zero, since the two clocks nearly always agree."""
+"""`BucketClock` treats an offset up to this size as zero, since its two clocks nearly always agree."""
 
 
 def endpoint_of_load(name: str) -> str:
@@ -81,7 +84,7 @@ def endpoint_of_load(name: str) -> str:
 class PendingRequests(NamedTuple):
     """The requests that have not received any part of a response at the end of a bucket.
 
-    Each is counted as a request only in the bucket in which it ends.
+    A pending request is added to the request counts later, in the bucket in which it ends.
     """
 
     requests: _Count = 0
@@ -99,18 +102,18 @@ class PendingRequests(NamedTuple):
 
 
 class RequestTotals(NamedTuple):
-    """The requests that the clients of one proxy, or of all proxies, completed.
+    """The totals of the requests that ended during a bucket, for one proxy, one endpoint, or all traffic.
 
     For protocols that the proxy does not parse, each exchange of data counts as a request.
     """
 
     requests: _Count
     errors: _Count
-    """The requests that got a status of 500 or above, or no complete response."""
+    """The number of requests that got a status of 500 or above, or no complete response."""
     latencies: LogHistogram
     """The latencies of the answered requests, in milliseconds."""
     waiting: PendingRequests
-    """The requests that were still pending at the end."""
+    """The requests that were still pending at the end of the bucket."""
 
     @property
     def answered(self) -> int:
@@ -124,7 +127,7 @@ class RequestTotals(NamedTuple):
 
 
 class RequestGroup(NamedTuple):
-    """The requests that the sampling of faults either selected or left out."""
+    """The totals of the requests in the group `SAMPLED` or `CONTROL`."""
 
     requests: _Count
     errors: _Count
@@ -133,18 +136,19 @@ class RequestGroup(NamedTuple):
 
 
 Arrivals = Annotated[dict[_Name, tuple[_Count, _Count]], Meta(max_length=limits.MAX_PROXIES)]
-"""The number of HTTP requests and of connections that clients started, by proxy.
+"""The numbers of new HTTP requests and new connections from clients, by proxy.
 
-If clients only sent data on existing connections, all of that activity is counted as a single arrival. A proxy that
-refuses connections is omitted, because attempts to connect to it cannot be observed.
+If clients sent data but opened no connection, the number of connections is reported as 1. A proxy that refuses
+connections is omitted, because attempts to connect to it cannot be observed.
 """
 
 
 class TrafficBucket(Struct):
-    """The aggregated events of the `step` seconds that start at `at`, in seconds since the epoch.
+    """The aggregated events of one interval, which starts at `at` (seconds since the epoch) and lasts `step` seconds.
 
-    Every event has exactly one type, so the counts by type add up to the total. `samples` holds some individual events
-    as maps, and `unsampled` is the number of events that were only counted.
+    Every event has exactly one type, so the counts by type add up to the total. `samples` holds the details of a few
+    individual events. `unsampled` is the number of events that were counted but left out of `samples`. Neither field is
+    related to the group `SAMPLED`.
     """
 
     at: Annotated[int, Meta(ge=0, le=_MAX_TIMESTAMP)]
@@ -154,10 +158,10 @@ class TrafficBucket(Struct):
     samples: Annotated[list[dict[str, Any]], Meta(max_length=limits.MAX_BUCKET_SAMPLES)] = field(default_factory=list)
     unsampled: _Count = 0
     groups: Annotated[dict[_Name, RequestGroup], Meta(max_length=2)] = field(default_factory=dict)
-    """The requests of the groups `SAMPLED` and `CONTROL`, for faults that apply to only a sample of the requests.
+    """The requests of the groups `SAMPLED` and `CONTROL`.
 
-    A request is in `SAMPLED` if any such fault selected it, and in `CONTROL` if all such faults left it out. Other
-    requests are in neither group.
+    A request is in `SAMPLED` if any sampling fault selected it. It is in `CONTROL` if sampling faults could have
+    selected it but none did. Other requests are in neither group.
     """
     waiting: PendingRequests = field(default_factory=PendingRequests)
     arrivals: Arrivals = field(default_factory=dict)
@@ -166,7 +170,7 @@ class TrafficBucket(Struct):
     open_connections: _Count = 0
     """The number of client connections that stayed open throughout the bucket, mostly those of connection pools."""
     operations: Operations = field(default_factory=list)
-    """Statistics of database and broker commands, by proxy and name. They are already counted as request events."""
+    """Statistics of database and broker commands, by proxy and name. `counts` also includes them, as requests."""
 
     @property
     def events(self) -> int:
@@ -212,8 +216,9 @@ class _LazyBucket(Struct):
 def decode_totals(data: bytes, endpoint: str = ALL_ENDPOINTS, proxy: str | None = None) -> RequestTotals:
     """Return the request totals of an encoded bucket, optionally for just one endpoint or one proxy.
 
-    The other endpoints and proxies are not decoded, because that would be slow. Pending requests have no endpoint yet,
-    so they are included only for ALL_ENDPOINTS, or for the load that the bucket belongs to.
+    The other endpoints and proxies are not decoded, because that would be slow. Pending requests are not recorded by
+    endpoint, so the totals for a single endpoint omit them. The exception is a load's bucket, in which all pending
+    requests belong to the load's pseudo-endpoint.
 
     Raises:
         UsageError: The data is not a valid bucket.
@@ -278,11 +283,12 @@ def _validate_counts(counts: EventCounts) -> None:
 class BucketClock:
     """Converts the start times of one process's traffic buckets to the clock of the replicated log.
 
-    The offset between the clocks is held constant, so the converted times stay one second apart even if buckets arrive
-    late.
+    The offset between the clocks is measured at the first bucket and kept until a clock is adjusted. The converted
+    times therefore stay one second apart even if buckets arrive late.
     """
 
     def __init__(self, lag_ms: int) -> None:
+        """Create a converter for buckets that typically arrive `lag_ms` milliseconds after their start time."""
         self._lag_ms = lag_ms
         self.offset_ms = 0
         """The offset that converts the other process's time to the log's time."""

@@ -29,13 +29,14 @@ class TrafficTotals(Struct):
     requests: dict[str, int] = field(default_factory=lambda: dict.fromkeys(STATUSES, 0))
     """The number of HTTP requests, by status class."""
     protocols: dict[str, int] = field(default_factory=lambda: dict.fromkeys(PROTOCOLS, 0))
-    """The number of requests for HTTP, and of connections for every other protocol."""
+    """The traffic by protocol. The entry `http` counts requests, and every other entry counts connections."""
     affected_by_endpoint: dict[str, int] = field(default_factory=dict)
     """The number of HTTP requests that a fault affected, by endpoint.
 
     Endpoints beyond `limits.MAX_ENDPOINT_SERIES` are counted together as "other".
     """
     rate_limited: int = 0
+    """The number of times that a rate-limiting fault's limit was hit."""
     oldest_pending_seconds: float = 0.0
     """The age of the oldest unanswered request, measured once per second, or 0 if there is none."""
     request_latencies: LogHistogram = field(default_factory=LogHistogram)
@@ -43,7 +44,7 @@ class TrafficTotals(Struct):
     injected_delays: LogHistogram = field(default_factory=LogHistogram)
     """The delays that faults added."""
     operations: Operations = field(default_factory=list)
-    """Statistics of commands and queries, by proxy and name."""
+    """Statistics of database and message broker commands, by proxy and command name."""
 
     def to_builtins(self) -> dict[str, Any]:
         """Convert the totals to built-in types, to send them to another process."""

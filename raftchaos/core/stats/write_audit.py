@@ -32,18 +32,19 @@ class WriteAuditRequest(Record, frozen=True):
     is_due: bool
     """Whether the faults have ended, so that the comparison can begin."""
     read_timeout_seconds: Finite
-    """The time for which the node tries to read the store."""
+    """How long the node keeps trying to read the store."""
 
 
 class WriteSummary(Record, frozen=True, array_like=True):
-    """A compact description of some of the writes in a write log."""
+    """A compact description of a set of writes, such as all lost writes."""
 
     count: Count = 0
     numbers: Annotated[tuple[tuple[Count, Count], ...], Meta(max_length=_MAX_REPORTED_RANGES)] = ()
-    """The first few ranges of the writes' sequence numbers. Each range includes both ends."""
+    """The writes' sequence numbers as inclusive (first, last) ranges. Only the first few ranges are kept."""
     first_ms: Count = 0
     """The time from the opening of the write log until the first of these writes was sent."""
     last_ms: Count = 0
+    """The time from the opening of the write log until the last of these writes was sent."""
 
 
 class WriteAuditFindings(Record, frozen=True, array_like=True):
@@ -54,27 +55,41 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
     duplicated: WriteSummary
     """The writes that are stored more than once."""
     out_of_order: WriteSummary
-    """The writes stored too late: write A counts if it is stored after B, although B was sent after A was confirmed."""
+    """The writes that are stored too late.
+
+    Write A is too late if it is stored after write B, although A was confirmed before B was sent.
+    """
     unconfirmed: WriteSummary
-    """The writes that failed but are stored nevertheless."""
+    """The writes that were never confirmed to the client but are stored nevertheless."""
 
 
 class WriteAuditStatus(Record, frozen=True, array_like=True):
-    """A node's report on a write log, sent at the first confirmed write, when `failure` changes, and at the end."""
+    """A node's report on a write log.
+
+    A report is sent when the first write is confirmed, whenever `failure` changes, and when the audit ends.
+    """
 
     log_name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
-    """The name of the write log, and the prefix of its records' names. A restarted process uses a new name."""
+    """The name of the write log. The records that the load writes to the store have this name as a prefix.
+
+    A restarted process uses a new name.
+    """
     age_ms: Count
     """The time since the write log was opened."""
     sender_count: Count
-    """The largest number of nodes that have shared the load."""
+    """The largest number of nodes that have shared the load at any one time."""
     confirmed: Count = 0
+    """The number of confirmed writes."""
     failed: Count = 0
+    """The number of writes that were not confirmed."""
     is_final: bool = False
     """Whether this is the final report."""
     findings: WriteAuditFindings | None = None
     failure: ProbeFailure | None = None
-    """The reason why no write is confirmed yet or, in the final report, why the findings are missing or incomplete."""
+    """The reason why no write has been confirmed yet.
+
+    In the final report, it is instead the reason why the findings are missing or incomplete.
+    """
 
 
 class WriteLog:
@@ -118,21 +133,21 @@ class WriteLog:
     def compare(self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool) -> WriteAuditFindings:
         """Compare the log with the contents of the store.
 
-        The order is checked against real time, as in linearizability: concurrent writes may be stored in any order,
-        and a failed write may take effect at any time.
+        The order is checked against real time, as in linearizability: concurrent writes may be stored in any order, and
+        a failed write may take effect at any time.
 
         Args:
-            stored_numbers: The number of each record in the store, repeated for each copy.
+            stored_numbers: The sequence numbers of the records in the store. A duplicated record appears repeatedly.
             last_number: The last write to compare. All writes up to it must have ended.
             ordered: Whether `stored_numbers` are in the order in which the store wrote them.
         """
         last_number = min(last_number, len(self._sent_at))
-        copies = Counter(number for number in stored_numbers if 0 < number <= last_number)
+        copy_counts = Counter(number for number in stored_numbers if 0 < number <= last_number)
         out_of_order = []
         if ordered:
             latest_sent_at = -math.inf
-            # The counter yields each number at the position of its first copy.
-            for number in copies:
+            # A `Counter` preserves insertion order, so the numbers come in the order of their first occurrence.
+            for number in copy_counts:
                 if self._confirmed_at[number - 1] < latest_sent_at:
                     out_of_order.append(number)
                 latest_sent_at = max(latest_sent_at, self._sent_at[number - 1])
@@ -140,11 +155,11 @@ class WriteLog:
             number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf
         )
         return WriteAuditFindings(
-            lost=self._summarize([number for number in confirmed_numbers if number not in copies]),
-            duplicated=self._summarize(sorted(number for number, count in copies.items() if count > 1)),
+            lost=self._summarize([number for number in confirmed_numbers if number not in copy_counts]),
+            duplicated=self._summarize(sorted(number for number, count in copy_counts.items() if count > 1)),
             out_of_order=self._summarize(sorted(out_of_order)),
             unconfirmed=self._summarize(
-                sorted(number for number in copies if self._confirmed_at[number - 1] == math.inf)
+                sorted(number for number in copy_counts if self._confirmed_at[number - 1] == math.inf)
             ),
         )
 
