@@ -37,7 +37,7 @@ Connection pools and load balancers often fail once more, when they retry a conn
 """
 
 _MAX_SAMPLING_SECONDS: Final = 180.0
-"""The longest wait for further probe results that may still change the outcome."""
+"""The longest time to wait for further probe results that may still change the outcome."""
 _RUN_DURATION_TOLERANCE_MS: Final = 400
 """The time by which a run may appear shorter in the replicated log than it really was."""
 
@@ -66,7 +66,8 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
         now_ms: The current time.
         task: The task.
         faults_ended_ms: The time at which the last fault ended.
-        statuses: The current status of each probe that applies after the faults.
+        statuses: The current status of each probe that applies after the faults. `SloStatus.holds` is True if the
+            probe's objectives are met, False if they are breached, and None if that is undecided.
     """
     limit_seconds = task.orchestration.recover_within_seconds
     if not statuses:
@@ -76,12 +77,12 @@ def evaluate_recovery(now_ms: int, task: Task, faults_ended_ms: int, statuses: l
     if unmet_statuses:
         breached_statuses = [status for status in unmet_statuses if status.holds is False and status in late_statuses]
         worst_status = breached_statuses[0] if breached_statuses else unmet_statuses[0]
-        grace_seconds = (
+        extra_wait_seconds = (
             slowest_probe_seconds(task) if breached_statuses else decision_timeout_seconds(task, unmet_statuses)
         )
-        if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + grace_seconds) * 1000:
+        if now_ms - faults_ended_ms <= (limit_seconds + CONFIRMATION_SECONDS + extra_wait_seconds) * 1000:
             return Recovery(is_decided=False)
-        assert worst_status.observation is not None  # Only a met objective lacks an observation.
+        assert worst_status.observation is not None  # `observation` is None only if the objectives are met.
         if breached_statuses:
             return Recovery(
                 is_decided=True,
@@ -112,11 +113,12 @@ def evaluate_one_shot_recovery(
 ) -> Recovery | None:
     """Return a breach or an inconclusive result for the time after a one-shot fault, or None if there is neither.
 
-    The check applies if the last fault of the runs was a one-shot fault. An outage in `window` is then attributed to
-    that fault, however soon the service recovered.
+    The check applies only if the last fault in `runs` was a one-shot fault. An outage in `window` that is longer than
+    the probe tolerates is then attributed to that fault, even if the service recovered within `recoverWithinSeconds`.
     """
     steps = task.orchestration.steps
-    # Among parallel steps, a one-shot fault counts as the last one for as long as its effects may appear.
+    # The effects of a one-shot fault may appear after its run has ended. If steps run in parallel, the run is therefore
+    # treated as ending later when the last run is chosen.
     aftereffect_ms = 1000 * CONFIRMATION_SECONDS if task.orchestration.steps_in_parallel else 0
 
     def effect_end_ms(run: Run) -> float:
@@ -150,15 +152,16 @@ def evaluate_one_shot_recovery(
         if possible_outage := objective.possible_outage_breach(now_ms):
             return Recovery(is_decided=True, inconclusive=AfterOneShotFault(step_name, possible_outage))
 
-    # If the run timed out before its target was back, the fault may have lasted until the last bad request.
+    # If the run timed out before its target was serving again, the fault may have lasted until the last failed or slow
+    # request.
     last_bad_ms = max((objective.stats.last_bad_ms for objective in objectives), default=0)
     timed_out = last_run.ended_ms - last_run.active_ms >= 1000 * last_run.duration_seconds - _RUN_DURATION_TOLERANCE_MS
     if timed_out and last_bad_ms >= last_run.ended_ms:
         extended_window = window_since(last_run.active_ms, last_bad_ms + 1)
-        replayed = [objective for series in probe_series for objective in series.replay(extended_window)]
-        for objective in replayed:
-            if errors := objective.possible_error_breach():
-                return Recovery(is_decided=True, inconclusive=TargetNotBack(step_name, errors))
+        replayed_objectives = [objective for series in probe_series for objective in series.replay(extended_window)]
+        for objective in replayed_objectives:
+            if error_evidence := objective.possible_error_breach():
+                return Recovery(is_decided=True, inconclusive=TargetNotBack(step_name, error_evidence))
     return None
 
 

@@ -29,7 +29,7 @@ from raftchaos.model.reasons.assertions import (
 from raftchaos.model.reasons.observations import TooFewBaselineRequests
 
 _MAX_STORED_SECONDS: Final = 6 * 3600
-"""A task that lasts longer than this is evaluated on its first part only."""
+"""The maximum number of seconds that a series stores. Later seconds are ignored."""
 _MIN_BASELINE_REQUESTS: Final = 20
 """The number of requests that the baseline needs to establish the usual rate."""
 _MIN_BASELINE_SECONDS: Final = 5
@@ -37,14 +37,17 @@ _MIN_BASELINE_SECONDS: Final = 5
 _BASELINE_TIMEOUT_MS: Final = 60_000
 """The longest wait for a sufficient baseline."""
 _MIN_EVIDENCE_SECONDS: Final = 3
-"""The minimum length that a pause, or the time under faults, must have to count as evidence."""
+"""The minimum length of a pause in the requests, and the minimum time under faults that can be evaluated."""
 _MIN_MISSED_REQUESTS: Final = 5
 """A pause counts only if at least this many requests would have arrived during it at the usual rate.
 
 The probability that a pause of this length occurs by chance is below 1%.
 """
 MAX_BREAKER_PAUSE_SECONDS: Final = 5
-"""The longest pause that the circuit breaker test looks for. Sparser traffic cannot be tested."""
+"""The upper limit on the pause length that is required as evidence of an open circuit breaker.
+
+The lower the usual rate, the longer a pause must be. If the required length exceeds this limit, the result is unknown.
+"""
 
 
 class AssertionFinding(NamedTuple):
@@ -56,7 +59,7 @@ class AssertionFinding(NamedTuple):
 
 
 class FaultPeriod(NamedTuple):
-    """The intervals in which the faults of a task were active."""
+    """The intervals in which the faults of an experiment were active."""
 
     intervals: tuple[tuple[int, int], ...]
     """The start and end of each interval in milliseconds, in chronological order. There is at least one."""
@@ -87,7 +90,10 @@ class RequestRateSeries:
         self._counts_by_second: dict[int, tuple[int, int]] = {}
 
     def on_sample(self, sample: ProbeSample) -> None:
-        """Add one node's counts for one second. Unlike in other samples, `at_ms` is the start of the second."""
+        """Add one node's numbers of requests and connections for one second.
+
+        Here `sample.at_ms` is the start of the second, whereas in other traffic samples it is the end.
+        """
         if sample.at_ms < self._since_ms:
             return
         second = sample.at_ms // 1000
@@ -97,7 +103,11 @@ class RequestRateSeries:
             self._counts_by_second[second] = (other_requests + requests, other_connections + connections)
 
     def baseline_status(self, now_ms: int, waiting_since_ms: int) -> SloStatus:
-        """Return whether the baseline is sufficient for the first fault to begin."""
+        """Return whether the baseline is sufficient for the first fault to begin.
+
+        The result is undecided while the baseline is too small. It becomes negative once `_BASELINE_TIMEOUT_MS` has
+        passed since `waiting_since_ms`.
+        """
         shortage = self._baseline_shortage(self._baseline_rates(FaultPeriod(((now_ms, now_ms),))))
         if shortage and now_ms - waiting_since_ms > _BASELINE_TIMEOUT_MS:
             return SloStatus(False, shortage, is_measurable=False)
@@ -153,10 +163,10 @@ class RequestRateSeries:
         """
         last_second = period.start_ms // 1000 - 1
         rates = [max(counts) for second, counts in sorted(self._counts_by_second.items()) if second < last_second]
-        since_first_request = [*dropwhile(lambda rate: not rate, rates)]
-        typical_rate = median(since_first_request) if since_first_request else 0
-        after_ramp_up = [*dropwhile(lambda rate: rate < typical_rate / 2, since_first_request)]
-        return after_ramp_up[1:]
+        rates_since_first_request = [*dropwhile(lambda rate: not rate, rates)]
+        typical_rate = median(rates_since_first_request) if rates_since_first_request else 0
+        rates_after_ramp_up = [*dropwhile(lambda rate: rate < typical_rate / 2, rates_since_first_request)]
+        return rates_after_ramp_up[1:]
 
     def _fault_rates(self, period: FaultPeriod) -> Sequence[int]:
         """Return the rate in each second that lies entirely under the faults."""
@@ -168,7 +178,7 @@ class RequestRateSeries:
         return [max(self._counts_by_second[second]) for second in seconds if second in self._counts_by_second]
 
     def _baseline_shortage(self, baseline_rates: Sequence[int]) -> TooFewBaselineRequests | None:
-        """Return the shortage if these seconds do not establish the usual rate, and None if they do."""
+        """Return how many requests and seconds the baseline has if they are too few, and otherwise None."""
         requests = sum(baseline_rates)
         if len(baseline_rates) >= _MIN_BASELINE_SECONDS and requests >= _MIN_BASELINE_REQUESTS:
             return None

@@ -15,15 +15,16 @@ _NO_PENDING_REQUESTS = PendingRequests()
 
 
 class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):
-    """The probe with this index in the steady state of a task."""
+    """The source of samples from a probe. `index` is the probe's position in the task's list of probes."""
 
     index: Count
 
 
 class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
-    """The data that a node collects for the assertion with this index.
+    """The source of samples that a node collects for an assertion.
 
-    `raftchaos.core.evaluation.assertions` describes the meaning of the counts.
+    `index` is the assertion's position in the task's list of assertions. `raftchaos.core.evaluation.assertions`
+    describes what `ProbeSample.counts` means in these samples.
     """
 
     index: Count
@@ -44,12 +45,15 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """The result of one execution of a probe, or of one second of traffic."""
 
     at_ms: Count
-    """The time at which the probe started or the second ended, on the clock of the replicated log."""
+    """The time at which the probe started or, for traffic, the end of the second, on the replicated log's clock."""
     counts: tuple[tuple[Count, Count], ...]
-    """One pair (total, bad) for each objective of the probe.
+    """One pair (total requests, bad requests) for each objective of the probe.
 
-    A single execution has (1, 0) if it passed, (1, 1) if it failed, and (0, 0) if it could not be run. A sample of all
-    traffic through a node's proxies may have a second pair: (connections that clients kept open, 0).
+    A request is *bad* if it failed or was too slow for the objective. A single execution has (1, 0) if it passed,
+    (1, 1) if it failed, and (0, 0) if it could not be run.
+
+    A sample of all traffic through a node's proxies may have a second pair with a different meaning: its first element
+    is the number of open client connections, and its second element is always 0.
     """
     failure: ProbeFailure | None = None
     """Why the probe failed or could not be run; None if it passed."""
@@ -66,7 +70,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
 
     @property
     def is_stalled(self) -> bool:
-        """Whether no request ended in this second of traffic, although one had waited for at least a second."""
+        """Whether no request ended in this second, although some request had been pending for `HUNG_AFTER_SECONDS`."""
         ended_requests, _ = self.counts[0]
         return not ended_requests and self.pending_requests.oldest_age_seconds >= HUNG_AFTER_SECONDS
 
@@ -84,7 +88,7 @@ class SampleBatch(PeerMessage, frozen=True):
     """The message in which a node sends samples to the leader."""
 
     incarnation: Count
-    """The number that distinguishes the sender's current process from those before a restart."""
+    """A number that changes whenever the sending node restarts."""
     first_sequence_number: Count
     """The sequence number of the first sample. Numbering restarts at 1 whenever the sender restarts."""
     samples: tuple[TaskSample, ...]

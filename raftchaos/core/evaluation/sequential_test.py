@@ -1,13 +1,16 @@
-"""An anytime-valid sequential test of whether a service exceeds its allowed share of bad requests.
+"""An anytime-valid sequential test of whether a service exceeds its allowed share of bad (failed or slow) requests.
 
 The method is *testing by betting* (Shafer, "Testing by betting", 2021). The null hypothesis is that the service meets
-its objective, such as "at most 1% of the requests fail". The test starts with a capital of 1 and repeatedly bets part
-of it against that hypothesis. If the hypothesis is true, no bet has a positive expected return, so the capital is an
-*e-value*: the probability that it ever reaches 1/alpha is at most alpha (Ville's inequality; Ville, "Étude critique de
-la notion de collectif", 1939).
+its objective, such as "at most 1% of the requests fail". A *breach* is a violation of the objective. The test starts
+with a capital of 1 and repeatedly bets part of it against the null hypothesis. If the hypothesis is true, no bet has a
+positive expected return, so the capital is an *e-value*: the probability that it ever reaches 1/alpha is at most alpha
+(Ville's inequality; Ville, "Étude critique de la notion de collectif", 1939).
 
 The test may therefore be evaluated every second, for hours, without raising the rate of false alarms.
 `docs/performance.md` has the measured rates of false alarms and the times to detection.
+
+The capital is divided among several betting strategies, called *bettors*, and a *reserve* that is not bet yet. A
+*block* is a group of consecutive seconds. `SequentialBreachTest` describes the strategies.
 """
 
 from __future__ import annotations
@@ -22,11 +25,17 @@ from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS
 ALPHA: Final = 0.01
 """The significance level: the probability of ever reporting a breach of an objective that is met."""
 BET_FRACTIONS: Final = (0.05, 0.3, 0.9)
-"""The fraction of its capital that each block bettor risks. Small fractions detect small breaches."""
+"""For each block bettor, the fraction of its capital that it bets on a block.
+
+Small fractions detect breaches in which the allowed share is only slightly exceeded.
+"""
 FULL_WEIGHT_REQUESTS: Final = 5
 """The number of requests at which a second has its full weight. Seconds with fewer requests count less."""
 RESERVE_SPENDING_BLOCKS: Final = 100
-"""Controls how slowly the reserve is spent: block n receives 1 / (this constant + n) of what is left."""
+"""The constant that controls how slowly the reserve is spent.
+
+At the start of block n, the block bettors receive 1 / (`RESERVE_SPENDING_BLOCKS` + n) of the remaining reserve.
+"""
 _FAST_BETTOR_CAPITAL: Final = 0.5
 """The initial capital of the fast bettor, which bets on a breach that is present from the first second."""
 _INITIAL_RESERVE_FRACTION: Final = 0.2
@@ -87,7 +96,7 @@ class SequentialBreachTest:
         payoff = weight * (min(bad_share / self._allowed_share, 1 / self._alpha) - 1)
         self._seconds_in_block += 1
         self._block_payoff += payoff / self._burst_seconds
-        # An unfinished block is valued at its worst case, in which no further request fails.
+        # An unfinished block is valued at the worst case for the bettors, in which no further request is bad.
         possible_loss = 1 - self._seconds_in_block / self._burst_seconds
         e_value = (
             self._reserve
@@ -116,11 +125,11 @@ class SequentialBreachTest:
 
 
 class _FastBettor:
-    """A bettor that reinvests its gains every second, at the largest of the `BET_FRACTIONS`.
+    """A bettor that reinvests its gains every second, and bets the largest of the `BET_FRACTIONS`.
 
-    The gains of its best `burst_seconds - 1` consecutive seconds are disregarded. The bettor therefore tolerates one
-    burst of `burst_seconds`, however severe, and quickly detects anything longer. Healthy seconds soon exhaust its
-    capital.
+    The largest gain that it has made in up to `burst_seconds - 1` consecutive seconds is disregarded. The bettor
+    therefore tolerates one burst of `burst_seconds`, however severe, and quickly detects a longer one. While the
+    service is healthy, the bettor soon loses its capital.
     """
 
     def __init__(self, capital: float, burst_seconds: int) -> None:
@@ -129,7 +138,7 @@ class _FastBettor:
         self._recent_log_gains: deque[float] = deque(maxlen=burst_seconds - 1)
 
     def observe(self, payoff: float) -> float:
-        """Settle the bet on a second with this payoff, and return the capital without the gain of the burst."""
+        """Settle the bet on a second with this payoff, and return the capital, excluding the disregarded gain."""
         log_gain = log1p(BET_FRACTIONS[-1] * payoff)
         self._recent_log_gains.appendleft(log_gain)
         self._log_capital += log_gain

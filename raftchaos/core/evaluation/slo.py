@@ -1,11 +1,16 @@
 """Service level objectives (SLOs): the rules that decide whether a probe's results in a window are acceptable.
 
 A *window* is a period that is evaluated as a whole, such as the time in which a step's faults were active. The
-*baseline* is the time before the first fault. A *healthy streak* is the latest sequence of measurements that is
-consistent with the objective. A *one-shot* fault, such as killing a process, is over at once.
+*baseline* is the time before the first fault. A *one-shot* fault, such as killing a process, is over at once.
 
-An objective allows a share of bad requests and one outage or burst of errors of limited length. In each window, the
-objective is met, breached or inconclusive. Both a breach and a pass have to be proven:
+A *measurement* is the result of one probe request or of one second of traffic. A request is *bad* if it failed or was
+too slow. A measurement in which the service served requests *covers* the time until the next measurement, up to a
+limit: the service counts as healthy during that time. A *healthy streak* is the latest sequence of measurements that is
+consistent with the objective.
+
+An objective allows a certain share of bad requests. It also allows one outage or burst of errors that lasts up to the
+probe's `hiccup_seconds`. In each window, the objective is met, breached or inconclusive. Both a breach and a pass have
+to be proven:
 
 `Objective.breach` interprets the measurements in the service's favor, and reports only what is statistically
 significant.
@@ -65,12 +70,12 @@ _DELIVERY_DELAY_MS: Final = 3_000
 _LATENCY_JITTER_MS: Final = 1_000
 """The time by which a response may be slower than usual without indicating that the service stalled."""
 _HANDOVER_GAP_MS: Final = 5_000
-"""The time, beyond the tolerated outage, for which samples may be missing when another node takes over a probe."""
+"""The time that another node may need to take over a probe. This is allowed in addition to the tolerated outage."""
 
 _ALPHA_RELAXATION: Final = 3
-"""The factor by which alpha is raised in the tests at the end of a window.
+"""The factor by which alpha is multiplied in the tests at the end of a window.
 
-False alarms stay rare nevertheless, because few errors remain once the worst burst is excluded.
+False alarms remain rare despite the larger alpha, because few errors are left once the worst burst is excluded.
 """
 _BASELINE_P_VALUE: Final = 0.05
 """The significance level of the test that the baseline had a lower error rate than the window."""
@@ -82,18 +87,24 @@ _MAYBE_RECOVERED_P_VALUE: Final = 0.1
 _HALF_DOWN_P_VALUE: Final = 0.05
 """The accepted probability that a service appears healthy although half of its requests fail."""
 _MIN_HEALTHY_STREAK_MS: Final = 7_000
-"""The shortest healthy streak that shows health. A shorter one could miss that half of the service is down."""
+"""The minimum duration of a healthy streak before the service counts as healthy.
+
+A shorter streak could occur by chance while half of the service is down.
+"""
 _CONCLUSIVE_MEASUREMENTS: Final = 100
 """The number of measurements that suffices to decide whether intermittent failures have stopped."""
 
 _MAX_TRAFFIC_COVERAGE_MS: Final = 10_000
 """The longest time that one second of traffic covers if no further requests follow."""
 _THROUGHPUT_HEADROOM: Final = 0.1
-"""Throughput that exceeds the minimum by up to this fraction can make up for a slow second."""
+"""The fraction by which the throughput target exceeds the required minimum.
+
+Throughput between the minimum and the target can compensate for a period with too little throughput.
+"""
 _THROUGHPUT_BLOCK_SECONDS: Final = 5
 """The number of seconds over which throughput is summed, because sparse requests arrive unevenly."""
 _MIN_OUTAGE_MEASUREMENTS: Final = 2
-"""The fewest failed measurements in an outage that is a breach. A single late response is not enough."""
+"""The minimum number of failed measurements for an outage to be a breach. A single late response is not enough."""
 
 
 class SloStatus(NamedTuple):
@@ -125,7 +136,10 @@ class Objective:
     _staleness_ms = MAX_INT64
     """The age at which the last measurement no longer describes the present."""
     _longest_stall_ms = 0
-    """The longest response time minus the baseline's longest response time and `_LATENCY_JITTER_MS`."""
+    """The longest time for which the service appears to have stalled.
+
+    This is the amount by which the longest response time exceeds `_baseline_latency_ms + _LATENCY_JITTER_MS`.
+    """
     _baseline_latency_ms = 0
     """The longest response time in the baseline."""
 
@@ -157,7 +171,7 @@ class Objective:
         self._faults_started = False
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
-        """Record that the faults have begun, and the measurements that preceded them."""
+        """Store the measurements from before the faults, and record that the faults have begun."""
         self._faults_started = True
         completed = [measurement for measurement in baseline if not measurement.is_pending]
         total = sum(measurement.total for measurement in completed)
@@ -175,6 +189,7 @@ class Objective:
         """
         self.stats.add_counts(measurement)
         if measurement.bad:
+            # This keeps the preceding measurement from covering any further time.
             self.stats.last_begin_ms = 0
 
     @property
@@ -218,8 +233,8 @@ class Objective:
         min_measurements = _MIN_OUTAGE_MEASUREMENTS if has_ended else self._early_breach_measurements
         if outage.measurements < min_measurements or outage.min_ms < self.tolerated_outage_ms + self._outage_margin_ms:
             return False
-        # An outage can begin at any measurement, so each position gets a fraction of alpha (a union bound). While the
-        # number of measurements is still unknown, the fractions are 1/n², whose sum is finite.
+        # An outage can begin at any measurement, so each position gets a fraction of alpha (a union bound). Until the
+        # window ends, the number of positions is unknown. Position n then gets 1/n², because that series converges.
         alpha_fraction = (
             _ALPHA_RELAXATION * outage.measurements / self.stats.measurements
             if has_ended
@@ -238,7 +253,8 @@ class Objective:
         baseline_total, baseline_bad = self._baseline_counts
         if not has_ended or binomial_tail_bound(self.allowed_share, total, bad) >= _ALPHA_RELAXATION * self._alpha:
             return False
-        # Test whether the baseline had more good requests than the window's error rate would explain.
+        # The errors count only if the baseline was significantly better: it had more good requests than would be
+        # expected at the window's error rate.
         return (
             not baseline_bad
             or binomial_tail_bound(1 - bad / total, baseline_total, baseline_total - baseline_bad) < _BASELINE_P_VALUE
@@ -261,7 +277,7 @@ class Objective:
 
         covered_ms = stats.covered_ms(until_ms)
         bad_share = stats.bad / max(stats.total, 1)
-        # The time taken up by errors that the objective allows does not have to be covered.
+        # If the share of bad requests is allowed, the required coverage is reduced by that share.
         required_coverage = _MIN_COVERAGE * (1 - bad_share if bad_share <= self.allowed_share else 1)
         excused_ms = self.tolerated_outage_ms if is_one_shot else 0
         if covered_ms < required_coverage * window_ms and window_ms - covered_ms >= excused_ms:
@@ -269,7 +285,8 @@ class Objective:
                 self._probe_name, covered_ms, window_ms
             )
 
-        # If the baseline was lost with the node that probed, the usual spacing of the measurements is unknown.
+        # The baseline is lost if the node that ran the probe was lost. The usual interval between measurements is then
+        # unknown.
         baseline_total, _ = self._baseline_counts
         baseline_is_lost = not baseline_total
         gap_ms = stats.longest_gap_ms
@@ -298,7 +315,8 @@ class Objective:
     def possible_outage_breach(self, until_ms: int, *, is_one_shot: bool = True) -> Observation | None:
         """Return the evidence that an outage may have been longer than tolerated, or None.
 
-        After a one-shot fault the outage is the only evidence, so the whole time between two good responses counts.
+        After a one-shot fault, the length of the outage is the only evidence. The upper bound on that length, which is
+        the whole time between two good responses, is then used instead of the estimate.
         """
         outage = self.stats.longest_outage(until_ms)
         upper_bound_ms = max(
@@ -317,7 +335,7 @@ class Objective:
         return self.stats.current_outage(0).measurements > 0
 
     def looks_breached(self, now_ms: int) -> bool:
-        """Return whether the raw numbers exceed the objective, whether or not that is significant."""
+        """Return whether the measurements violate the objective, without testing for statistical significance."""
         stats = self.stats
         has_long_outage = stats.longest_outage(now_ms).estimated_ms > self.tolerated_outage_ms
         return has_long_outage or stats.bad > max(1, self.allowed_share * stats.total)
@@ -364,7 +382,7 @@ class Objective:
         )
 
     def _streak_proves_recovery(self) -> bool:
-        """Return whether the healthy streak meets the objective and is very unlikely to be chance."""
+        """Return whether the healthy streak meets the objective and is very unlikely to have occurred by chance."""
         return self.stats.streak_p_value < _RECOVERED_P_VALUE and self.stats.streak_meets_objective
 
     # ---- Counts
@@ -377,7 +395,7 @@ class Objective:
         return bad <= 0 or bad + 1 <= self.allowed_share * total
 
     def _counts_without(self, burst: tuple[float, float]) -> tuple[float, float]:
-        """Return the (total, bad) requests outside a burst."""
+        """Return the (total, bad) requests outside a burst. Note that `burst` has the opposite order: (bad, total)."""
         burst_bad, burst_total = burst
         return self.stats.total - burst_total, self.stats.bad - burst_bad
 
@@ -408,6 +426,7 @@ class PolledObjective(Objective):
         )
 
     def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        """Record the next measurement, and update the limits that depend on its response time."""
         super().observe(measurement, interval)
         duration_ms = measurement.end_ms - measurement.begin_ms
         self._longest_stall_ms = max(
@@ -434,18 +453,20 @@ class TrafficObjective(Objective):
         self._sequential_test = SequentialBreachTest(allowed_share, alpha, max(1, probe.hiccup_seconds))
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        """Store the baseline, and derive from it the usual request rate and the time that a measurement covers."""
         super().set_baseline(baseline)
-        busy_starts_ms = [measurement.begin_ms for measurement in baseline if measurement.total]
-        if len(busy_starts_ms) > 1:
-            span_ms = busy_starts_ms[-1] - busy_starts_ms[0]
+        nonempty_second_starts_ms = [measurement.begin_ms for measurement in baseline if measurement.total]
+        if len(nonempty_second_starts_ms) > 1:
+            span_ms = nonempty_second_starts_ms[-1] - nonempty_second_starts_ms[0]
             baseline_total, _ = self._baseline_counts
             self.stats.baseline_rate = 1000 * baseline_total / (span_ms + 1000)
-            # A second of traffic covers the time until two more requests, or two more busy seconds, were expected.
+            # A second of traffic covers the time in which two more requests would usually arrive, or in which two more
+            # seconds with requests would usually occur, whichever is shorter.
             two_requests_ms = (
                 int(1000 + 2000 / self.stats.baseline_rate) if self.stats.baseline_rate else _MAX_TRAFFIC_COVERAGE_MS
             )
-            two_busy_seconds_ms = 2 * span_ms // (len(busy_starts_ms) - 1)
-            self.stats.max_coverage_ms = min(_MAX_TRAFFIC_COVERAGE_MS, two_busy_seconds_ms, two_requests_ms)
+            two_nonempty_seconds_ms = 2 * span_ms // (len(nonempty_second_starts_ms) - 1)
+            self.stats.max_coverage_ms = min(_MAX_TRAFFIC_COVERAGE_MS, two_nonempty_seconds_ms, two_requests_ms)
 
     def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
         self._sequential_test.observe(measurement.total, measurement.bad)
@@ -454,6 +475,10 @@ class TrafficObjective(Objective):
             super().observe(measurement, interval)
 
     def _are_errors_significant(self, *, has_ended: bool) -> bool:
+        """Return whether the errors are significant.
+
+        The end-of-window tests may run early, once the sequential test has rejected its null hypothesis.
+        """
         return super()._are_errors_significant(has_ended=has_ended or self._sequential_test.rejected)
 
     def _error_count(self) -> ErrorCount:
@@ -466,12 +491,14 @@ class TrafficObjective(Objective):
 class ThroughputObjective(TrafficObjective):
     """The objective that more than a minimum number of requests per second succeed.
 
-    The shortfall in each block of `_THROUGHPUT_BLOCK_SECONDS` is treated as a share of bad requests, so that the tests
-    for errors can be reused. Blocks are too coarse to measure outages and request counts, so an inner
-    `TrafficObjective` measures both per second.
+    Successful requests are summed over blocks of `_THROUGHPUT_BLOCK_SECONDS`. A block's *shortfall* is the fraction by
+    which it misses the target, which is the minimum plus `_THROUGHPUT_HEADROOM`. The shortfall is treated as a share of
+    bad requests, so that the tests for errors can be reused. Blocks are too coarse to measure outages and request
+    counts, so an inner `TrafficObjective` measures both per second.
     """
 
     def __init__(self, probe: ResolvedProbe, min_rate: float, alpha: float) -> None:
+        # The allowed share is the shortfall of a block whose throughput is exactly `min_rate`.
         super().__init__(probe, _THROUGHPUT_HEADROOM / (1 + _THROUGHPUT_HEADROOM), alpha)
         self._sequential_test = SequentialBreachTest(
             self.allowed_share, alpha, ceil(max(1, probe.hiccup_seconds) / _THROUGHPUT_BLOCK_SECONDS)
@@ -487,6 +514,7 @@ class ThroughputObjective(TrafficObjective):
         return self._per_second.stats
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
+        # Skip `TrafficObjective.set_baseline`, whose adjustments apply to seconds and not to blocks.
         Objective.set_baseline(self, baseline)
         self._per_second.set_baseline(baseline)
 
@@ -500,6 +528,7 @@ class ThroughputObjective(TrafficObjective):
         return possible_outage or super().possible_outage_breach(until_ms, is_one_shot=is_one_shot)
 
     def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
+        """Record one second of traffic. Whenever a block is complete, record its shortfall as one measurement."""
         self._per_second.observe(measurement, interval)
         self._block_successes.append(measurement.total - measurement.bad)
         if len(self._block_successes) < _THROUGHPUT_BLOCK_SECONDS:
@@ -520,13 +549,15 @@ class ThroughputObjective(TrafficObjective):
         self._seconds += _THROUGHPUT_BLOCK_SECONDS
 
     def observe_partial(self, measurement: Measurement) -> None:
-        self._per_second.observe_partial(measurement)  # The shortfall already includes these requests.
+        """Count the requests in the per-second statistics only, because the shortfall already includes them."""
+        self._per_second.observe_partial(measurement)
 
     def _error_count(self) -> ErrorCount:
         return LowThroughput(self._probe_name, self._succeeded / max(self._seconds, 1), self._min_rate)
 
     def _is_within_share(self, total: float, bad: float) -> bool:
-        return bad <= self.allowed_share * total  # The headroom already provides a margin.
+        """Return whether the share of bad requests is allowed. `_THROUGHPUT_HEADROOM` already provides a margin."""
+        return bad <= self.allowed_share * total
 
 
 def objectives_for(probe: ResolvedProbe, asserted_share: float | None, alpha: float) -> list[Objective]:
@@ -534,8 +565,10 @@ def objectives_for(probe: ResolvedProbe, asserted_share: float | None, alpha: fl
 
     Args:
         probe: The probe.
-        asserted_share: The share of errors that an assertion about the probe allows. It replaces the default share.
-        alpha: The significance level for a traffic probe, which its objectives divide evenly (Bonferroni correction).
+        asserted_share: The allowed share of errors, if an assertion specifies one for this probe. It is used only in
+            place of the default share.
+        alpha: The significance level for a traffic probe. It is divided evenly among the probe's objectives (Bonferroni
+            correction).
     """
     if probe.type != "traffic":
         allowed_share = probe.expect.get("errorShareBelow", DEFAULT_ERROR_SHARE)

@@ -45,7 +45,7 @@ class ClientTraffic:
 
     def __init__(self) -> None:
         self._counts_by_second: dict[int, tuple[int, int]] = {}
-        # The seconds in which requests waited on some node and none ended there.
+        # The seconds in which, on at least one node, requests were pending and no request ended.
         self._stalled_seconds: set[int] = set()
         self._connections_by_second: dict[int, int] = {}
         self._reported_until_ms: dict[str, int] = {}
@@ -79,7 +79,8 @@ class ClientTraffic:
     def has_reconnected(self, first_ms: int, faults_ended_ms: int) -> bool:
         """Return whether, at any time since the faults ended, clients had as many open connections as at `first_ms`.
 
-        This matters because a pool discovers a dead connection, and fails once more, only when it uses that connection.
+        Until then, a connection pool may still hold dead connections. The pool discovers a dead connection only by
+        using it, which causes another failure.
         """
         initial_connections = self._connections_by_second.get(first_ms // 1000, 0)
         later_counts = (
@@ -92,7 +93,8 @@ class ClientTraffic:
     def counts_between(self, first_ms: int, last_ms: int) -> tuple[list[tuple[int, int]], int]:
         """Return the (total, failed) requests of each second in a period, and the number of stalled seconds.
 
-        In a stalled second, requests waited and none ended. The list is empty if no node has reported on the period.
+        In a stalled second, requests were pending and none ended. The list is empty if no node has sent a sample for
+        the period.
         """
         span = range(first_ms // 1000 + 1, last_ms // 1000 + 1)
         counts_per_second = []
@@ -113,17 +115,21 @@ def summarize_clients(
 
     Args:
         counts_per_second: The number of requests and of failed requests in each second.
-        unanswered_seconds: The number of seconds in which clients waited and none was answered.
+        unanswered_seconds: The number of stalled seconds, in which requests were pending and none ended.
     """
     if not counts_per_second:
         return None
     total = sum(requests for requests, _ in counts_per_second)
     failed = sum(failures for _, failures in counts_per_second)
+    # Prefer a specific summary if it accounts for more than half of the failures. For this comparison, a stalled second
+    # counts as one failure.
     if unanswered_seconds * 2 > failed:
         return ClientsUnanswered(unanswered_seconds, len(counts_per_second))
-    total_outages = [failures for requests, failures in counts_per_second if requests and requests == failures]
-    if sum(total_outages) * 2 > failed:
-        return ClientsAllFailed(len(total_outages), len(counts_per_second))
+    failures_per_outage_second = [
+        failures for requests, failures in counts_per_second if requests and requests == failures
+    ]
+    if sum(failures_per_outage_second) * 2 > failed:
+        return ClientsAllFailed(len(failures_per_outage_second), len(counts_per_second))
     return ClientRequestCount(total, failed)
 
 
@@ -135,7 +141,7 @@ class TrafficProbe(NamedTuple):
 
     @classmethod
     def of(cls, probe: ResolvedProbe) -> Self:
-        """Parse a probe of a document.
+        """Parse a probe from an experiment document.
 
         Raises:
             ValueError: The parameters or the objectives are invalid.
@@ -144,7 +150,9 @@ class TrafficProbe(NamedTuple):
 
 
 def sample_from_bucket(at_ms: int, bucket: bytes, probe: TrafficProbe) -> ProbeSample:
-    """Return the sample for the second that ended at `at_ms`. A request counts in the second in which it ended.
+    """Return the sample for the second that ended at `at_ms`.
+
+    `bucket` is the encoded statistics of that second's traffic. A request counts in the second in which it ended.
 
     Raises:
         UsageError: `bucket` is not an encoded traffic bucket.
@@ -166,13 +174,15 @@ def _matching_totals(bucket: bytes, parameters: TrafficParameters) -> RequestTot
 
 
 def _counts_per_objective(traffic: RequestTotals, expect: TrafficExpected) -> tuple[tuple[int, int], ...]:
+    """Return a pair (total requests, bad requests) for each objective. A bad request failed or was too slow."""
     pairs = []
     if expect.error_share_below is not None:
         pairs.append((traffic.requests, traffic.errors))
     if expect.latency is not None:
         fast = traffic.latencies.cumulative_counts([expect.latency.below_ms])[0]
         slow = traffic.answered - min(fast, traffic.answered)
-        # A response can be both slow and an error. The overlap is not recorded, so the largest possible one is assumed.
+        # A response can be both slow and an error. The number of such responses is not recorded, so the overlap is
+        # assumed to be as large as possible.
         unanswered = traffic.requests - traffic.answered
         pairs.append((traffic.requests, unanswered + max(slow, traffic.errors - unanswered)))
     if expect.requests_per_second_above is not None:
@@ -186,10 +196,11 @@ class _Backlog(NamedTuple):
     baseline: int
     """The usual number of pending requests before the window."""
     has_long_polls: bool
-    """Whether requests already waited for `_LONG_POLL_SECONDS` before the window."""
+    """Whether some request had already been pending for `_LONG_POLL_SECONDS` before the window began."""
     excess: int = 0
     """The number of requests beyond `baseline` that were pending at the fault's end and may still be pending."""
     interval_end_ms: int = 0
+    """The end of the latest interval in which the window's faults were active."""
 
 
 class StragglerTracker:
@@ -210,7 +221,7 @@ class StragglerTracker:
     ) -> list[tuple[FaultWindow, int, int]]:
         """Record the next second, which ends at `at_ms`, and return the stragglers that ended in it.
 
-        While a window has stragglers, every bad request is assumed to be one of them.
+        While a window has stragglers, every bad (failed or slow) request is assumed to be one of them.
 
         Returns:
             For each affected window: the window, the number of its stragglers that ended, and an upper bound on how
@@ -248,7 +259,7 @@ class StragglerTracker:
         )
 
     def has_stragglers(self, window: FaultWindow) -> bool:
-        """Return whether requests of a window that has ended are still pending."""
+        """Return whether any requests that were sent during a finished window are still pending."""
         backlog = self._backlogs.get(window.key)
         return backlog is not None and backlog.excess > 0 and self._oldest_sent_ms < window.end_ms
 

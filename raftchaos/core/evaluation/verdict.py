@@ -40,11 +40,14 @@ from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 
 _SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
-"""The statuses of runs that ended by themselves. The `reason` of such a run says why its faults had no effect."""
+"""The statuses of runs that ended without being interrupted.
+
+If the faults of such a run had no effect, the run's `reason` says why.
+"""
 _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
-"""The reasons for which a run of a one-shot fault ends without waiting for its target to come back."""
+"""The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
-"""The reasons of runs whose node was lost, or never started the run."""
+"""The reasons that a run records if its node was lost or never started the run."""
 
 
 class Conclusion(NamedTuple):
@@ -56,7 +59,7 @@ class Conclusion(NamedTuple):
 
 
 def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
-    """Return the conclusion of a task whose runs have all ended, and whose service the leader has evaluated.
+    """Return the conclusion of a task, once all its runs have ended and the leader has evaluated its service.
 
     The verdict is *failed* if the service broke in any fault window, *passed* if it survived all of them, and otherwise
     *inconclusive*.
@@ -64,6 +67,7 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     for run in progress.runs:
         if run.status is RunStatus.REVERT_FAILED:
             return Conclusion(TaskStatus.REVERT_FAILED, Verdict.FAILED, Explanation.of(None, not_reverted(run)))
+    # `final_status` is set only if the task was stopped early.
     if progress.task.final_status is not None:
         return Conclusion(progress.task.final_status, *_verdict_after_early_end(progress, evaluation))
     if failure := first_failure(progress):
@@ -78,7 +82,10 @@ def aborted_for_steady_state(task: Task) -> bool:
 
 
 def first_assertion(evaluation: Evaluation, *, held: bool | None) -> AnyReason | None:
-    """Return the reason of the first assertion with this result, or None if there is none."""
+    """Return the reason of the first assertion whose result equals `held`, or None if there is no such assertion.
+
+    `held` is True for an assertion that was met, False for one that was violated, and None for an undecided one.
+    """
     return next((assertion.reason for assertion in evaluation.assertions if assertion.held is held), None)
 
 
@@ -105,8 +112,9 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     orchestration = progress.task.orchestration
     if not progress.task.targets:
         return Verdict.INCONCLUSIVE, Explanation.of(None, NoNodeMatched())
-    searches = list(bisection.breaking_points(progress))
-    breaking_points = [point for point, _ in searches]
+    # A bisection tries a fault at several strengths (stages) to find the one at which the service breaks.
+    bisection_results = list(bisection.breaking_points(progress))
+    breaking_points = [point for point, _ in bisection_results]
     rollout_position = progress.rollout_position
 
     if evaluation.recovery_failure:
@@ -115,7 +123,8 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         )
     if violation_reason := first_assertion(evaluation, held=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason, evaluation.fault_summary)
-    if any(bracket.weakest_breaking == 0 for _, bracket in searches):
+    # The task fails if even the weakest stage, which has the index 0, broke the service.
+    if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
     if evidence_gap := missing_evidence(progress):
@@ -139,8 +148,9 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
     """Return the verdict of a task whose assertions all hold, but which had no probe during or after its faults.
 
-    Only a write audit (`AssertionKind.LEDGER`), which reads confirmed writes back, proves that the service is alive. A
-    dead service also satisfies the other assertions.
+    Such a task passes only if it has a write audit (`AssertionKind.LEDGER`). The audit reads confirmed writes back, and
+    so proves that the service is alive. The other assertions prove nothing, because a dead service would satisfy them
+    too.
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.kind is AssertionKind.LEDGER:
@@ -149,6 +159,7 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:
+    """Return the nodes that were lost during steps with `continue_on_failure`, or None if there are none."""
     steps = progress.task.orchestration.steps
     nodes = {
         run.node for run in progress.runs if run.reason in _NODE_LOST_REASONS and steps[run.id.step].continue_on_failure
@@ -181,12 +192,12 @@ def step_failure(progress: Progress, index: int, slot: str, state: SlotState) ->
 
 
 def not_reverted(run: Run) -> FaultNotReverted:
-    """Return the reason for a run whose fault could not be reverted."""
+    """Return the description of a run's failure to revert its fault."""
     return FaultNotReverted(str(run.id), run.node, run.reason)
 
 
 def effect_count(runs: list[Run], fault_index: int) -> int:
-    """Return how often one fault of a step had an effect, summed over the runs of the step."""
+    """Return how many requests, processes or resources one fault of a step affected, summed over the runs."""
     return sum(run.effects[fault_index].get(TOUCHED_COUNTER, 0) for run in runs if fault_index < len(run.effects))
 
 

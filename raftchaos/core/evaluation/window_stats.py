@@ -4,16 +4,16 @@
 decides whether they meet an objective. A *window* is a period that is evaluated as a whole, and consists of one or more
 *intervals*. The module also uses these terms:
 
-A measurement is *served* if at least half of its requests were good, and *unhealthy* if its share of bad requests
-exceeds the allowed share.
+A request is *bad* if it failed or was too slow, and otherwise *good*. A measurement is *served* if at least half of its
+requests were good, and *unhealthy* if its share of bad requests exceeds the allowed share.
 
-A served measurement *covers* the time until the next one, up to a limit. Each moment is therefore served, not served,
-or unobserved.
+A served measurement *covers* the time until the next one, up to a limit: the service is assumed to have worked during
+that time. At each moment, the service was therefore working, failing or unobserved.
 
 An *outage* is a sequence of consecutive measurements that were not served.
 
-A *burst* is a short period, as long as the longest outage that the objective tolerates. The objective disregards the
-burst with the most bad requests.
+A *burst* is a period whose length equals the longest outage that the objective tolerates. The *worst burst* is the one
+with the most bad requests, and the objective disregards it.
 
 The *healthy streak* is the latest sequence of measurements that is consistent with the objective. It may contain a few
 bad requests.
@@ -34,9 +34,15 @@ _STREAK_P_VALUE: Final = 0.1
 _TIMING_TOLERANCE_MS: Final = 1_000
 """The time by which an outage may appear longer than it was."""
 _BURST_ALLOWANCE_SECONDS: Final = 2
-"""Requests arrive unevenly, so a burst may contain this many seconds' worth of requests more than usual."""
+"""The seconds added to a burst's length when estimating how many requests it can contain.
+
+The allowance is needed because requests arrive unevenly.
+"""
 STABLE_STREAK_MS: Final = 20_000
-"""The length of a healthy streak after which any leader would have seen that the service has recovered."""
+"""The duration of a healthy streak after which the cluster's leader is certain to have noticed the recovery.
+
+A new leader uses this to infer that its predecessor has already seen the service recover.
+"""
 MIN_HEALTHY_STREAK: Final = 5
 """The number of consecutive good measurements that a healthy service needs. Fewer could hide a partial outage."""
 UNBOUNDED_INTERVAL: Final = (0, MAX_INT64)
@@ -56,13 +62,13 @@ class Measurement(NamedTuple):
     failed: float = 0.0
     """The number of failed requests. The other bad requests were too slow."""
     slowest_ms: int = 0
-    """For traffic, the longest response time. It shows how early the second's requests may have been sent."""
+    """For traffic, the longest response time, which limits how long before this second a request can have been sent."""
     carried_over: int = 0
     """An upper bound on how many of the requests were already pending when the second began."""
     is_pending: bool = False
-    """Whether this is a second in which requests were waiting and none ended.
+    """Whether this is a second in which requests were pending and none ended.
 
-    Waiting requests affect whether the second was served, but they are counted only when they end.
+    Pending requests affect whether the second was served, but they are added to the totals only when they end.
     """
 
     @property
@@ -121,6 +127,7 @@ class WindowStats:
         self.failed = 0.0
         self.measurements = 0
         self._unhealthy = 0
+        """The number of unhealthy measurements."""
         self.last_bad_ms = 0
         """The time at which the last measurement with a bad request began."""
         self.last_failure: ProbeFailure | None = None
@@ -134,7 +141,7 @@ class WindowStats:
         self._covered_ms = [0, 0]
         """The time covered by completed requests and the time covered by pending ones, indexed by `is_pending`."""
         self.first_served_after_ms: int | None = None
-        """The time from the start of its interval to the first served measurement, or None if there was none."""
+        """The time until the first served measurement, from the start of its interval. None if none was served."""
         self.longest_gap_ms = 0
         """The longest time for which measurements are missing."""
         self.initial_gap_ms = MAX_INT64
@@ -146,18 +153,18 @@ class WindowStats:
         self._current_outage = Outage()
         self._longest_outage = Outage()
         self.longest_hidden_outage_ms = 0.0
-        """The longest time in which most new requests hung and later failed.
+        """The length of the longest *hidden outage*: a period in which most new requests hung and later failed.
 
-        Such requests may end among good ones, so that no single second looks like an outage.
+        Such requests may end in the same seconds as good ones, so that no single second looks like an outage.
         """
         self._hidden_outage_ms = 0.0
 
         # Bursts
         self._recent: deque[Measurement] = deque()
         self.worst_burst = (0.0, 0.0)
-        """The (bad, total) requests that certainly belong to the worst burst."""
+        """The numbers of (bad, total) requests that certainly belong to the worst burst."""
         self.widest_burst = (0.0, 0.0)
-        """The (bad, total) requests that may belong to the worst burst, given the resolution."""
+        """Like `worst_burst`, but including the requests that may belong to the burst, given `resolution_ms`."""
 
         # Healthy streak
         self.streak_length = 0
@@ -167,6 +174,7 @@ class WindowStats:
         self._streak_total = 0.0
         self._streak_bad = 0.0
         self._streaks = 1
+        """The number of healthy streaks so far, including the current one."""
         self.last_unhealthy_ms = 0
         """The time of the last measurement that had bad requests and was not accepted into a healthy streak."""
         self.stable_since_ms = 0
@@ -176,7 +184,7 @@ class WindowStats:
 
     def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
         """Record the next measurement, which began in `interval`. The time between intervals is ignored."""
-        # An interval with the same start is the same interval, whose end is now known more precisely.
+        # Intervals are identified by their start. The end of the current interval may be revised between calls.
         if interval[0] != self._interval[0]:
             self._covered_ms = self._coverage_until(MAX_INT64)
             self.last_begin_ms = 0
@@ -206,9 +214,9 @@ class WindowStats:
     def covered_ms(self, until_ms: int) -> int:
         """Return for how long the service was observed to serve requests before `until_ms`.
 
-        A slow request is evidence about one moment only, so it must not count both while it waits and when it is
-        answered. The coverage of pending and of completed requests is therefore summed separately, and the larger sum
-        is returned.
+        A slow request appears in the seconds in which it is pending, and again in the second in which it ends, but it
+        is evidence about one moment only. To avoid counting it twice, the time covered by pending requests and the time
+        covered by completed requests are summed separately, and the larger sum is returned.
         """
         return max(self._coverage_until(until_ms))
 
@@ -221,10 +229,11 @@ class WindowStats:
         return covered_ms
 
     def _update_gaps(self, measurement: Measurement) -> None:
-        """Record the time before a measurement as a gap if it is longer than the probe's schedule explains."""
+        """Record a gap if the time since the previous measurement is longer than the probe's schedule allows."""
         begin_ms = measurement.begin_ms
         if begin_ms < self.last_begin_ms:
-            # A new leader is receiving older samples, from the node that ran the probe before. They fill the gap.
+            # This measurement is older than the previous one. That happens when a new leader receives the samples of
+            # the node that previously ran the probe. Those samples fill the gap.
             self.longest_gap_ms = 0
         gap_ms = begin_ms - (max(self._last_end_ms, self._interval[0]) or begin_ms)
         self.initial_gap_ms = min(self.initial_gap_ms, begin_ms - self._interval[0])
@@ -296,10 +305,11 @@ class WindowStats:
 
     @property
     def streak_p_value(self) -> float:
-        """The approximate probability of the healthy streak if the service still fails as often as it did before.
+        """The approximate probability of seeing this healthy streak if the service still failed at its earlier rate.
 
-        The earlier failure rate is estimated with Laplace's rule of succession, lowered by one standard deviation.
-        The probability is multiplied by the number of streaks so far (a Bonferroni correction), so it may exceed 1.
+        The earlier failure rate is estimated with Laplace's rule of succession, and then lowered by one standard
+        deviation. The probability is multiplied by the number of streaks so far (a Bonferroni correction), so it may
+        exceed 1.
         """
         earlier_measurements = self.measurements - self.streak_length
         if not earlier_measurements:
@@ -356,7 +366,10 @@ class WindowStats:
             self.last_unhealthy_ms = measurement.begin_ms
 
     def _update_recovery(self, measurement: Measurement) -> None:
-        """Update the time of recovery. A bad request is excused only if there are enough good ones around it."""
+        """Update `recovered_at_ms`.
+
+        A bad request resets that time, unless the healthy streak or the window as a whole still meets the objective.
+        """
         is_unhealthy = (
             measurement.bad and not self.streak_meets_objective and self.bad > self._allowed_share * self.total
         )
@@ -386,7 +399,11 @@ class WindowStats:
             self._update_bursts(measurement)
 
     def _update_hidden_outage(self, late_failures: float) -> None:
-        """Extend the hidden outage if at least half of a usual second's requests failed after waiting."""
+        """Extend or end the current hidden outage.
+
+        `late_failures` is the number of bad requests that may have been pending since an earlier second. The outage
+        continues if this is at least half of the usual number of requests per second.
+        """
         if 0 < self.baseline_rate <= 2 * late_failures:
             self._hidden_outage_ms += 1000 * min(late_failures, max(1, self.baseline_rate)) / self.baseline_rate
         else:
@@ -394,9 +411,9 @@ class WindowStats:
         self.longest_hidden_outage_ms = max(self.longest_hidden_outage_ms, self._hidden_outage_ms)
 
     def _update_recent(self, measurement: Measurement, late_failures: float) -> None:
-        """Slide the window of the measurements that can form one burst with this one."""
-        # Requests that hung may all end in the same second, so limit a burst to the number that usually arrives during
-        # its length.
+        """Update `_recent`, which holds the measurements that can be in the same burst as this one."""
+        # Many requests that hung may end in the same second. Count only as many of them toward a burst as would usually
+        # arrive during the burst.
         burst_capacity = (self._burst_ms / 1000 + _BURST_ALLOWANCE_SECONDS) * self.total / (self.measurements + 1)
         excess = max(0.0, late_failures - burst_capacity)
         # If the probe moved between nodes, a new leader may receive the first node's samples after the second node's.
@@ -408,14 +425,14 @@ class WindowStats:
             self._recent.popleft()
 
     def _update_bursts(self, latest: Measurement) -> None:
-        """Compare the burst that ends with the latest measurement with the worst burst so far."""
+        """Update `worst_burst` and `widest_burst` if the burst that ends with the latest measurement is worse."""
         burst = [recent for recent in self._recent if recent.begin_ms > latest.begin_ms - self._burst_ms]
         bad = sum(measurement.bad for measurement in burst)
         total = sum(measurement.total for measurement in burst)
         self.worst_burst = max(self.worst_burst, (bad, total))
         if latest.bad:
-            # A burst may begin in the middle of a second. Its partial first and last seconds together have no more
-            # requests than a whole second.
+            # A burst may begin in the middle of a second, and then includes only parts of its first and last seconds.
+            # Together, these two parts have no more requests than one whole second.
             first_second_capacity = max(recent.total for recent in self._recent) - self._recent[-1].bad
             first_second_bad = min(first_second_capacity, sum(recent.bad for recent in self._recent) - bad)
             self.widest_burst = max(self.widest_burst, (bad + first_second_bad, total + first_second_bad))

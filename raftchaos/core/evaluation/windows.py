@@ -34,9 +34,9 @@ WindowKey = tuple[int, int, str, tuple[int, ...]]
 """Identifies a fault window by its iteration, step, node and pulse timing."""
 
 _REVERT_MARGIN_MS: Final = 250
-"""A response that arrives within this time before the recorded end of a fault may have come after the revert."""
+"""The margin before the recorded end of a fault, within which the fault may already have been reverted."""
 _MIN_SEPARATE_PULSE_MS: Final = 2_000
-"""A pulse shorter than this may not contain a whole second of traffic."""
+"""The shortest pulse that gets its own interval. A shorter one might not contain a whole second of traffic."""
 
 # Windows that do not belong to a single step use these step indexes.
 _ALL_STEPS: Final = -1
@@ -62,9 +62,9 @@ class FaultWindow(NamedTuple):
     intervals: tuple[Interval, ...]
     """The intervals in which runs of the step were active, disjoint and in chronological order."""
     pulse: Pulse | None = None
-    """The pulse that all faults of the step share, if there is one."""
+    """The pulse pattern that all faults of the step share, if there is one."""
     pulses: tuple[Pulse, ...] = ()
-    """The pulses of the individual faults, which matter if there is no shared pulse."""
+    """The pulse patterns of the individual faults. They are used if there is no shared pattern."""
 
     @property
     def key(self) -> WindowKey:
@@ -78,7 +78,7 @@ class FaultWindow(NamedTuple):
 
     @property
     def until_targets_returned(self) -> FaultWindow:
-        """This window of a one-shot fault, limited to the time until its targets were serving again."""
+        """A copy of a one-shot fault's window that ends when the fault's targets were serving again."""
         return self._replace(
             is_one_shot=False,
             intervals=merge_intervals((run.active_ms, run.ended_ms) for run in self.runs if run.active_ms),
@@ -88,8 +88,8 @@ class FaultWindow(NamedTuple):
     def pulse_views(self) -> list[FaultWindow]:
         """The variants of a pulsing window that are evaluated in addition to the window itself.
 
-        With a shared pulse, the only variant includes the time between the pulses. Otherwise, there is one variant for
-        each fault's own pulse.
+        If the faults share a pulse pattern, there is one variant, which also includes the time between the pulses.
+        Otherwise, there is one variant for each fault's own pattern.
         """
         if self.pulse:
             return [self._replace(pulse=None)]
@@ -99,7 +99,8 @@ class FaultWindow(NamedTuple):
         """Return the active interval to which a request is attributed, or None if there is no such interval.
 
         The request must have begun within the interval. A successful (`good`) request must also have ended within the
-        interval, because it may have succeeded only after the revert. A bad request may end later.
+        interval, because otherwise its success could be due to the fault being reverted. An unsuccessful request may
+        end later.
         """
         for active_from_ms, active_until_ms in self.intervals:
             if active_from_ms <= begin_ms < active_until_ms:
@@ -117,7 +118,10 @@ class FaultWindow(NamedTuple):
         )
 
     def _pulse_interval(self, at_ms: int, active_from_ms: int, active_until_ms: int) -> Interval | None:
-        """Return the pulse that contains `at_ms` within an interval, or None if that time is between pulses."""
+        """Return the start and end of the pulse that contains `at_ms`, or None if that time is between pulses.
+
+        A window without a pulse pattern is treated as having one pulse from `active_from_ms` to `active_until_ms`.
+        """
         if self.pulse is None:
             return active_from_ms, active_until_ms
         delay_ms, pulse_ms, gap_ms = pulse_timing_ms(self.pulse)
@@ -134,15 +138,18 @@ def window_since(first_ms: int, until_ms: int = MAX_INT64) -> FaultWindow:
 
 
 def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
-    """Return a window that begins at the last one-shot fault of the runs, or at a later pause of the task.
+    """Return a window that begins at the last one-shot fault in `runs`. It is empty if there is no such fault.
 
-    Unlike the window of the step, this one is kept after the step has been evaluated.
+    If the task began to wait for a healthy service after all runs had ended, for example because it was resumed, the
+    window begins at that time instead. Unlike the step's own window, this window is kept after the step has been
+    evaluated.
     """
     steps = task.orchestration.steps
-    last_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
+    start_ms = max((run.active_ms for run in runs if not steps[run.id.step].runs_full_duration), default=0) or MAX_INT64
     if all(task.awaiting_health_since_ms > run.ended_ms for run in runs):
-        last_ms = max(last_ms, task.awaiting_health_since_ms)
-    return window_since(last_ms)._replace(iteration=last_ms)  # The start time gives each such window its own key.
+        start_ms = max(start_ms, task.awaiting_health_since_ms)
+    # `iteration` is part of the key, so storing the start time there gives each such window its own key.
+    return window_since(start_ms)._replace(iteration=start_ms)
 
 
 def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]:
@@ -157,11 +164,15 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
 
 
 def unevaluated_windows(progress: Progress) -> list[FaultWindow]:
-    """Return the windows that have begun and are not evaluated yet. Steps whose condition is false have none."""
+    """Return the windows that have begun and have not been evaluated yet.
+
+    A step that was skipped because its condition was false has no window.
+    """
     task = progress.task
     is_sequential = task.orchestration.mode is CoordinationMode.SEQUENTIAL
     runs_by_window: dict[tuple[int, int, str], list[Run]] = {}
     for run in progress.runs:
+        # `survival` is the result of evaluating the run's step, and is None until then.
         if run.survival is None and run.reason != run_reasons.CONDITION_FALSE:
             window_node = run.id.node if is_sequential else ""
             runs_by_window.setdefault((run.id.iteration, run.id.step, window_node), []).append(run)
@@ -208,7 +219,8 @@ def last_fault_ms(task: Task, runs: Iterable[Run]) -> int:
 def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]:
     """Return the disjoint intervals in which the faults of the runs were active.
 
-    Pulses that are too short to contain a whole second of traffic are merged into one interval.
+    If a run's pulses are too short to contain a whole second of traffic, they form one interval together with the gaps
+    between them.
     """
     intervals: list[Interval] = []
     for run in runs:
@@ -229,7 +241,7 @@ def active_intervals_of(task: Task, runs: Iterable[Run]) -> tuple[Interval, ...]
 def _fault_end_ms(run: Run, runs: Iterable[Run], is_one_shot: bool) -> int:
     """Return the time at which the fault of a run stops affecting the service."""
     if run.reason == run_reasons.TARGET_REPLACED:
-        # The fault continues as soon as there is a replacement for its target.
+        # The target was restarted or replaced. The fault counts as active until the next run starts on the new target.
         return min((other.active_ms for other in runs if other.active_ms >= run.ended_ms), default=MAX_INT64)
     if is_one_shot:
         return MAX_INT64

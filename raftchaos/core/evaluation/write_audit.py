@@ -6,8 +6,8 @@ to the leader (see `raftchaos.core.stats.write_audit`). A lost, duplicated or re
 unless the experiment allows that defect. Experiment documents call the write audit a `ledger`.
 
 The audit passes only if every known write log was compared, and if every node that shared the load had opened a write
-log before the first fault. A write log that is lost with its node or process therefore makes the result unknown, even
-if the current leader never received a report about that log.
+log before the first fault. If a node or its process dies and takes a write log with it, the result is therefore
+unknown. The second condition detects such a loss even if the current leader never received a report about that log.
 """
 
 from __future__ import annotations
@@ -30,12 +30,13 @@ from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.records.record import MAX_INT64
 
 _MIN_READ_TIMEOUT_SECONDS: Final = 60.0
-"""The time that is always allowed for reading the writes back from the store."""
+"""The minimum timeout for reading the writes back from the store."""
 _REPORT_DELAY_SECONDS: Final = 5.0
 """The time that a node's result may take to reach the leader."""
 _FIRST_WRITE_TIMEOUT_MS: Final = 10_000
-"""The longest wait for the first confirmed write of a load."""
+"""The longest time to wait for the first confirmed write of a load."""
 _FIELD_BY_DEFECT: Final[dict[Defect, str]] = {"lost": "lost", "doubled": "duplicated", "outOfOrder": "out_of_order"}
+"""For each kind of defect, the name of its field in `WriteAuditStatus.findings`."""
 
 
 def read_timeout_seconds(orchestration: ResolvedOrchestration) -> float:
@@ -59,8 +60,8 @@ class WriteAuditEvaluator:
         assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
         self._load = load_name
         self._allowed_defects = load_parameters.ledger.allow or ()
-        # The store gets `settle_seconds` to make writes visible. If writes are read back individually, the last write
-        # gets this time again.
+        # The store is allowed `settle_seconds` to make writes visible. If writes are read back individually
+        # (`ledger.read`), the last write may need the same time again.
         settle_seconds = load_parameters.ledger.settle_seconds * (2 if load_parameters.ledger.read else 1)
         self._timeout_ms = 1000 * (
             settle_seconds
@@ -89,7 +90,10 @@ class WriteAuditEvaluator:
         return NoWriteConfirmed(self._load, report_without_writes.node, report_without_writes.status.failure), timed_out
 
     def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
-        """Return whether any of the nodes has yet to compare its write log with the store."""
+        """Return whether to keep waiting for any of the nodes to compare its write log with the store.
+
+        The result is False once the timeout has expired.
+        """
         if now_ms - faults_ended_ms >= self._timeout_ms:
             return False
         latest_by_node = {report.node: report.status for report in self._reports.values() if report.node in nodes}
@@ -138,7 +142,10 @@ class WriteAuditEvaluator:
 
 
 def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_started_ms: int) -> DefectiveWrites | None:
-    """Merge one kind of defect (`field`) across the reports, with times relative to the first fault, or return None."""
+    """Merge one kind of defect across the reports, or return None if no write has that defect.
+
+    `field` is a value of `_FIELD_BY_DEFECT`. The times in the result are relative to the start of the first fault.
+    """
     defects_by_report = [
         (report, writes) for report in reports if (writes := getattr(report.status.findings, field)).count
     ]
@@ -151,6 +158,7 @@ def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_sta
     ]
     _, first_writes = defects_by_report[0]
     count = sum(writes.count for _, writes in defects_by_report)
+    # `numbers` holds the first few ranges of the defective writes' sequence numbers.
     return DefectiveWrites(_clamp(count), first_writes.numbers, _clamp(min(sent_ms)), _clamp(max(sent_ms)))
 
 

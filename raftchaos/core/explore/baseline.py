@@ -1,8 +1,9 @@
 """Measures how an endpoint behaves without faults, and how much latency each single fault adds.
 
-A *trial* is a request that the search for weak spots has marked with a token and a set of faults. The measurements come
-from *control trials*, which carry a token but no faults, and from *non-participants*, which carry no token. A response
-is *suspicious* if it looks like an error, but the experiment does not define it as a failure.
+A *trial* is a request that the search for weak spots has marked with a token and a set of faults. The behavior without
+faults is measured on *control trials*, which carry a token but no faults, and on *non-participants*, which are requests
+without a token. A response is *suspicious* (`ResponseClass.LOOKS_WRONG`) if it looks like an error, but the experiment
+does not define it as a failure. A response that does not look like an error is *ordinary*.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from raftchaos.core.explore.trial_tracker import Trial
 INITIAL_CONTROLS: Final = 12
 """The number of control trials that an endpoint gets before any fault."""
 MIN_SOLO_SAMPLES: Final = 3
-"""The number of trials that each fault gets alone, to measure the latency and the retries that it causes."""
+"""The number of trials in which each fault is injected alone, to measure the latency and retries that it causes."""
 MAJORITY: Final = 0.5
 """An outcome is normal for an endpoint if at least this share of its control trials have it."""
 _AVERAGING_WINDOW: Final = 200
@@ -31,7 +32,7 @@ _NOISY_FAILURE_RATE: Final = 0.1
 _NOISY_MIN_FAILURES: Final = 5
 _BURST_MIN_FAILURES: Final = 2
 _BURST_MARGIN: Final = 0.1
-"""Failures count as a burst if their rate exceeds twice the long-term rate plus this margin."""
+"""Failures count as a burst if their rate exceeds the sum of this margin and twice the long-term failure rate."""
 
 
 class Baseline(Struct, array_like=True):
@@ -51,25 +52,30 @@ class Baseline(Struct, array_like=True):
     suspicious_rate: float = 0.0
     """The moving average of the share of control trials with a suspicious response."""
     durations_ms: list[float] = []
+    """The durations of the latest control trials."""
     solo_samples: dict[int, list[tuple[float, int]]] = {}
-    """For each fault, the added latency in ms and the number of calls to its proxy, from trials with no other fault."""
+    """For each fault, pairs of (added latency in ms, calls to the fault's proxy) from trials with no other fault."""
     initial_reach: dict[str, int] = {}
     """A copy of `controls_reaching`, taken after the initial control trials and thus before any fault."""
     fingerprints: list[int] = []
-    """The fingerprints of the latest responses to control trials. An ordinary response has the fingerprint 0."""
+    """The fingerprints of the latest responses to control trials.
+
+    A fingerprint is a checksum of a suspicious response's status and redirect target. It is 0 for an ordinary response.
+    """
 
     def record_non_participants(self, requests: int, failed: int) -> bool:
         """Count requests without a trial token, and return whether they show a burst of failures."""
         self.non_participants += requests
         self.non_participants_failed += failed
-        burst_rate = _BURST_MARGIN + 2 * self.non_participants_failed / max(1, self.non_participants)
-        return failed >= _BURST_MIN_FAILURES and failed > requests * burst_rate
+        burst_threshold = _BURST_MARGIN + 2 * self.non_participants_failed / max(1, self.non_participants)
+        return failed >= _BURST_MIN_FAILURES and failed > requests * burst_threshold
 
     def reclassify(self, outcome: TrialOutcome, *, control: bool) -> TrialOutcome:
-        """Reclassify an outcome by comparing it with the control trials. A control's own outcome is also remembered.
+        """Return the outcome, reclassified by comparing its response with the responses to control trials.
 
-        The response that most control trials get is correct, even if it is a redirect. Conversely, an *ordinary*
-        response (one that does not look like an error) is suspicious if no control trial gets such a response.
+        A response counts as correct if at least half of the control trials get it, even if it is a redirect.
+        Conversely, an ordinary response counts as suspicious if no control trial gets an ordinary response. If
+        `control` is true, the outcome belongs to a control trial, and its fingerprint is stored for later comparisons.
         """
         if outcome.result in (ResponseClass.FAILED, ResponseClass.LATE):
             return outcome
@@ -99,7 +105,7 @@ class Baseline(Struct, array_like=True):
             self.initial_reach = dict(self.controls_reaching)
 
     def record_solo_trial(self, fault: int, extra_ms: float, calls: int) -> None:
-        """Record a trial that had only this fault, plus any faults needed to make the request reach its proxy."""
+        """Record a trial that had only this fault, apart from any faults needed to reach this fault's proxy."""
         self.solo_samples[fault] = [*self.solo_samples.get(fault, []), (round(extra_ms), calls)][-_KEPT_SOLO_SAMPLES:]
 
     @property
@@ -115,7 +121,11 @@ class Baseline(Struct, array_like=True):
 
     @property
     def conservative_suspicious_rate(self) -> float:
-        """`suspicious_rate`, shrunk toward 0 while data is scarce. An overestimate could hide harmful faults."""
+        """A low estimate of `suspicious_rate`, because an overestimate could hide harmful faults.
+
+        The estimate is shrunk toward 0 while there are few control trials. It is 0 if suspicious responses are normal
+        for the endpoint.
+        """
         if self.suspicious_rate >= MAJORITY:
             return 0.0
         return self.suspicious_rate * self.controls / (self.controls + INITIAL_CONTROLS)

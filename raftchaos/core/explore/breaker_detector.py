@@ -17,19 +17,27 @@ from raftchaos.core.explore.fault_sets import SearchSpace
 from raftchaos.core.explore.trial_tracker import Trial
 
 _DETOURS_TO_PAUSE: Final = 3
+"""The number of consecutive detours after which fault injection is paused."""
 _DETOURS_TO_CONFIRM: Final = 8
-"""The number of consecutive detours that chance cannot explain, even if some requests always take another path."""
-_MAX_SHARE_WITH_BREAKER: Final = 0.25
-"""The share of requests that may get faults if there is a breaker.
+"""The number of consecutive detours that confirms a breaker.
 
-Most breakers open when half of the requests fail, or after several consecutive failures.
+So many are unlikely to occur by chance, even if a share of the requests normally takes another path.
+"""
+_MAX_SHARE_WITH_BREAKER: Final = 0.25
+"""The largest share of requests that may get faults once a breaker is confirmed.
+
+The share is meant to keep the breaker closed. Most breakers open when half of the requests fail, or after several
+consecutive failures.
 """
 _MAX_PAUSE_MS: Final = 65_000
-"""The longest pause. Breakers stay open for up to a minute, so a longer detour is the service's new normal path."""
+"""The longest pause in fault injection.
+
+Breakers stay open for up to a minute. If detours continue for longer, they are the service's new normal path.
+"""
 
 
 class BreakerDetector:
-    """The circuit breaker detection of one endpoint."""
+    """Detects an open circuit breaker from the trials of one HTTP endpoint."""
 
     def __init__(self, space: SearchSpace, baseline: Baseline) -> None:
         self._space = space
@@ -42,15 +50,16 @@ class BreakerDetector:
 
     @property
     def max_share(self) -> float:
-        """The largest share of requests that may become trials. The remaining requests keep a breaker closed."""
+        """The largest share of requests that may become trials. The others get no faults, so a breaker stays closed."""
         return _MAX_SHARE_WITH_BREAKER if self.is_confirmed else 1.0
 
     def observe(self, trial: Trial) -> bool:
         """Record the path of a finished trial, and return whether it met an open breaker and must be discarded."""
         space = self._space
+        # For each proxy, this is the number of initial control trials that reached it.
         initial_reach = self._baseline.initial_reach
         took_normal_path = all(
-            proxy in trial.calls for proxy, controls in initial_reach.items() if controls == INITIAL_CONTROLS
+            proxy in trial.calls for proxy, control_count in initial_reach.items() if control_count == INITIAL_CONTROLS
         )
         if took_normal_path:
             self._consecutive_detours = 0

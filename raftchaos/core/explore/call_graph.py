@@ -1,15 +1,19 @@
-"""Learns which proxies an endpoint's requests reach, and which faults lead them there.
+"""Learns which proxies an endpoint's requests reach, and which faults make requests reach them.
 
 A *trial* is one request with a chosen set of faults. A fault *touches* the request if the request reaches the fault's
-proxy. Groups of past trials are bit masks (see `OutcomeHistory`).
+proxy. A group of past trials is represented as a bit mask (see `OutcomeHistory`).
 
-A *route* to a proxy is a minimal set of faults with which requests reach that proxy. Most proxies have the empty route.
-A *fallback* is a proxy that is reached only when another one, its *primary*, fails. The search for *weak spots*
-(minimal sets of faults that break the service) builds its fault sets along these routes, as in lineage-driven fault
-injection (Alvaro et al., 2015), and so tries only sets whose faults can all affect one request.
+A *route* to a proxy is a minimal set of faults with which requests reach that proxy. Most proxies are reached without
+any fault, so their route is the empty set: the *empty route*. A *fallback* is a proxy that is reached only when another
+one, its *primary*, fails.
 
-Routes are inferred from noisy traffic. A *diagnostic trial* tries one set alone to see whether it is a route, and
-periodic reviews correct the routes that were learned by coincidence.
+A *weak spot* is a minimal set of faults that breaks the service. The search for weak spots builds its fault sets from
+the routes, as in lineage-driven fault injection (Alvaro et al., 2015). It therefore tries only sets whose faults can
+all affect the same request. `Exploration.at_once` is the maximum number of faults in such a set.
+
+Routes are inferred from noisy traffic. A *diagnostic trial* tries one set alone to see whether it is a route. Routes
+that were learned by coincidence are corrected by periodic calls to `detect_caches`, `detect_fallbacks` and
+`prune_routes`.
 """
 
 from __future__ import annotations
@@ -25,7 +29,10 @@ from raftchaos.model.explore.findings import FaultSet
 
 _MAX_DIAGNOSTICS_PER_ROUTE: Final = 12
 _MAX_UNTOUCHED_DIAGNOSTICS: Final = 100
-"""The limit on repeating a diagnostic trial that reaches none of its faults, for example because of a cache."""
+"""The maximum number of times that a diagnostic trial is repeated because none of its faults touched the request.
+
+This can happen if a cache answers the request, for example.
+"""
 
 # Thresholds for the share of a fault set's trials that reach a proxy.
 _NEGLIGIBLE_SHARE: Final = 0.05
@@ -84,7 +91,8 @@ class CallGraph:
                 or any(is_subset(known_route, trial.reached_faults) for known_route in routes)
             ):
                 continue
-            # Start from all of the trial's faults, because the report of another proxy may have been lost.
+            # Use all of the trial's faults, not only `reached_faults`. A fault is missing from `reached_faults` if the
+            # report from its proxy was lost.
             route = self._possible_causes(proxy, trial.faults)
             if not route and proxy in self._fallbacks:
                 continue
@@ -99,8 +107,9 @@ class CallGraph:
     def detect_caches(self, history: OutcomeHistory) -> bool:
         """Give the empty route to proxies that appear to be behind a cache, and return whether there were any.
 
-        Such a proxy is reached occasionally, and the faults that the request happened to have look like a route. If
-        none of those faults often leads to the proxy, requests reach it without any fault.
+        Such a proxy is reached only on a cache miss, so the faults that the request happened to carry can be mistaken
+        for a route. If none of those faults often leads to the proxy, the proxy is assumed to be reachable without any
+        fault.
         """
         changed = False
         for proxy, reached_faults in self._unexplained.items():
@@ -117,7 +126,7 @@ class CallGraph:
         return changed
 
     def rarely_reached(self, history: OutcomeHistory) -> dict[str, float]:
-        """Return the proxies that have the empty route but are rarely reached, each with its share of the requests."""
+        """Return the rarely reached proxies that have the empty route, each with its share of the trials."""
         all_trials = history.touched_by(())
         space = self._space
         arrivals = {
@@ -131,21 +140,22 @@ class CallGraph:
     def detect_fallbacks(self, rare_proxies: Collection[str], history: OutcomeHistory) -> bool:
         """Reclassify the rarely reached proxies that are really fallbacks, and return whether there were any.
 
-        A fallback is occasionally reached without any fault, when its primary fails by itself. If it kept the empty
-        route, too few trials would reach it to decide the fault sets that involve it.
+        A fallback is occasionally reached without any injected fault, when its primary fails by itself. The fallback is
+        then wrongly given the empty route. With that route, too few trials would reach the fallback to show whether the
+        fault sets that involve it are harmful.
         """
         if self._space.exploration.at_once == 1:
             return False
         changed = False
         for proxy in rare_proxies:
-            remaining = history.touched_by(())
+            unexplained_trials = history.touched_by(())
             routes: list[FaultSet] = []
-            while (fault := self._likeliest_cause(proxy, remaining, history)) is not None:
+            while (fault := self._likeliest_cause(proxy, unexplained_trials, history)) is not None:
                 routes.append((fault,))
-                remaining &= ~history.touched_by((fault,))
-            if not routes or remaining.bit_count() < _MIN_TRIALS_TO_COMPARE:
+                unexplained_trials &= ~history.touched_by((fault,))
+            if not routes or unexplained_trials.bit_count() < _MIN_TRIALS_TO_COMPARE:
                 continue
-            if history.count_reaching(remaining, [proxy]) < _NEGLIGIBLE_SHARE * remaining.bit_count():
+            if history.count_reaching(unexplained_trials, [proxy]) < _NEGLIGIBLE_SHARE * unexplained_trials.bit_count():
                 self.routes[proxy] = routes
                 self._fallbacks.add(proxy)
                 changed = True
@@ -172,7 +182,10 @@ class CallGraph:
         return changed
 
     def _likeliest_cause(self, proxy: str, mask: int, history: OutcomeHistory) -> int | None:
-        """Return the fault that most often leads the trials of `mask` to a proxy, or None if none does so often."""
+        """Return the fault with the highest share of trials that reach a proxy, among the trials in `mask`.
+
+        Return None if no fault's share exceeds `_FREQUENT_SHARE`.
+        """
         best_fault = None
         best_share = _FREQUENT_SHARE
         for fault in self._possible_causes(
@@ -225,14 +238,15 @@ class CallGraph:
                 self.possible_routes.remove(faults)
 
     def feasible_sets(self) -> Iterator[FaultSet]:
-        """Yield all sets that can touch one request and contain no weak spot, smallest first."""
+        """Yield each set whose faults can all touch the same request and that contains no weak spot, smallest first."""
         space = self._space
         faults = [fault for proxy in self.routes for fault in space.faults_by_proxy[proxy]]
         sets_of_size: dict[FaultSet, None] = {(): None}
         for _ in range(space.exploration.at_once):
             smaller_sets = sets_of_size
             sets_of_size = {}
-            # Sets behind a fallback come first. They are the likeliest weak spots, and the caller may stop early.
+            # Extend the sets that involve a fallback first. They are the likeliest to lead to weak spots, and the
+            # caller may stop iterating early.
             for base in sorted(smaller_sets, key=lambda base: all(self.leads_to((), fault) for fault in base)):
                 for fault in faults:
                     if (extended := with_fault(base, fault)) in sets_of_size or not space.can_add(base, fault):

@@ -3,9 +3,10 @@
 A *weak spot* is a minimal set of faults that breaks a service, and a *trial* is one request with a chosen set of
 faults. A *global fault* affects all requests while it is active.
 
-A paired test (`raftchaos.core.evaluation.paired_test`) compares a set of faults with each subset that lacks one fault.
-Each of these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the trials of one
-test and feeds their outcomes to the test. `AlphaBudget` divides the search's error budget among the tests.
+A paired test (`raftchaos.core.evaluation.paired_test`) compares a set of faults, the *full set*, with each subset that
+lacks one fault. Each of these sets is an *arm*, and a *block* has one trial for each arm. `PairedTestRunner` issues the
+trials of one test and feeds their outcomes to the test. `AlphaBudget` divides the *error budget*, which is the accepted
+probability of any false finding, among the tests.
 
 `WeakSpotConfirmer` starts and ends the tests of all endpoints, and keeps the confirmed weak spots.
 """
@@ -38,21 +39,22 @@ _LOW_PRIORITY_FAILURE_RATE: Final = 0.2
 _MIN_PLANNING_FAILURE_RATE: Final = 0.25
 """The lowest failure rate that is assumed when estimating how many more blocks a test needs."""
 _INITIAL_BLOCKS_IN_FLIGHT: Final = 4
-"""The number of blocks that a new test issues in advance. Each observed block raises the limit by two."""
+"""The initial limit on a test's unfinished blocks. Each finished block raises the limit by two."""
 
 _MAX_TESTS_PER_ENDPOINT: Final = 5
 _MAX_ENDPOINTS_PER_WEAK_SPOT: Final = 4
 _FAILURES_PER_BASELINE_RATE: Final = 20
-"""Scales the failures needed to attribute a weak spot to an endpoint at which it was not tested.
+"""The factor by which an endpoint's failure rate without faults raises the evidence needed to list it as affected.
 
-The endpoint needs 1 + (this constant * its failure rate without faults) failures.
+A weak spot is tested at one endpoint. Another endpoint is listed as affected only if the set caused at least `1 +
+_FAILURES_PER_BASELINE_RATE * baseline.failure_rate` failures there.
 """
 
 
 class AlphaBudget(Struct, array_like=True):
-    """The allocator of test numbers, each of which stands for a part of the error budget.
+    """The allocator of test numbers. A test's number determines its part of the error budget.
 
-    A test that confirms a weak spot returns its number for reuse. This is the online fallback procedure (Tian and
+    When a test confirms a weak spot, its number is released for reuse. This is the online fallback procedure (Tian and
     Ramdas, 2021).
     """
 
@@ -80,6 +82,7 @@ class ArmCounts(Struct, array_like=True):
     requests: int = 0
     failed: int = 0
     late: int = 0
+    """The number of requests that exceeded the latency limit."""
     durations_ms: list[int] = []
 
     def add(self, outcome: TrialOutcome, failed: bool) -> None:
@@ -99,10 +102,12 @@ class PairedTestState(Struct, array_like=True):
 
     endpoint: str
     number: int
+    """The test's number from `AlphaBudget`."""
     treats_suspicious_as_failure: bool
     """Whether responses that only look like errors count as failures. Such a test cannot confirm a weak spot."""
     global_fault: int | None
     statistic: PairedSequentialTest
+    """The sequential test itself, with the evidence that it has gathered."""
     arms: list[ArmCounts]
     """The arm of the full set, followed by the arm of each subset."""
 
@@ -118,18 +123,18 @@ class PairedTestState(Struct, array_like=True):
     ) -> PairedTestState:
         """Create the state of a test that has observed no block yet."""
         arms = [ArmCounts(faults), *(ArmCounts(without_fault(faults, fault)) for fault in faults)]
-        # The subset without the global fault cannot be part of a block.
+        # A global fault affects every trial of a block, so the subset without that fault cannot be part of a block.
         subset_count = len(faults) if global_fault is None else len(faults) - 1
-        statistic = PairedSequentialTest.start(subset_count, test_number, tolerance)
-        return cls(endpoint, test_number, treats_suspicious_as_failure, global_fault, statistic, arms)
+        sequential_test = PairedSequentialTest.start(subset_count, test_number, tolerance)
+        return cls(endpoint, test_number, treats_suspicious_as_failure, global_fault, sequential_test, arms)
 
 
 class PairedTestRunner:
-    """Issues the blocks of one paired test, and observes them in the same order.
+    """Issues the blocks of one paired test, and feeds their outcomes to the test in the order of issue.
 
-    A trial that is unused or lost is reissued for the same position in its block, so no block is omitted. If the set
-    includes a global fault, the arm without that fault is the *follow-up arm*. That arm gets its trials after the test
-    has become significant, while no global fault is active.
+    If a trial is never assigned to a request, or its outcome is lost, it is reissued for the same position in its
+    block, so no block is omitted. If the set includes a global fault, the arm without that fault is the *follow-up
+    arm*. That arm gets its trials after the test has become significant, while no global fault is active.
     """
 
     def __init__(self, state: PairedTestState, rng: SeededRandom, max_set_size: int) -> None:
@@ -156,20 +161,23 @@ class PairedTestRunner:
 
     @property
     def is_low_priority(self) -> bool:
-        """Whether the test progresses slowly, or its set has more faults than the experiment asks to combine."""
+        """Whether the full set rarely fails, or has more faults than the experiment's limit for one set."""
         return self.failure_rate < _LOW_PRIORITY_FAILURE_RATE or len(self.faults) > self._max_set_size
 
     def issue_trials(self, limit: int) -> list[Trial]:
         """Return up to `limit` new trials: first to fill gaps in existing blocks, then for new blocks."""
-        statistic = self.state.statistic
-        if self._follow_up_arm is not None and statistic.is_significant:
+        sequential_test = self.state.statistic
+        if self._follow_up_arm is not None and sequential_test.is_significant:
             arms = [self._follow_up_arm]
-            wanted_blocks = statistic.blocks - self._follow_up_arm.requests
+            wanted_blocks = sequential_test.blocks - self._follow_up_arm.requests
         else:
             arms = self._arms
-            # Blocks in which the full set passes harm no request, so the test may plan for them.
-            expected_blocks = int(statistic.min_remaining_blocks / max(_MIN_PLANNING_FAILURE_RATE, self.failure_rate))
-            wanted_blocks = min(expected_blocks, _INITIAL_BLOCKS_IN_FLIGHT + 2 * statistic.blocks)
+            # The test needs a number of blocks in which the full set fails. A block in which the full set succeeds is
+            # harmless, so the blocks that are expected to succeed are issued as well.
+            expected_blocks = int(
+                sequential_test.min_remaining_blocks / max(_MIN_PLANNING_FAILURE_RATE, self.failure_rate)
+            )
+            wanted_blocks = min(expected_blocks, _INITIAL_BLOCKS_IN_FLIGHT + 2 * sequential_test.blocks)
         trials: list[Trial] = []
         for index in range(max(wanted_blocks, len(self._blocks))):
             if len(trials) >= limit:
@@ -186,8 +194,8 @@ class PairedTestRunner:
 
     def observe_complete_blocks(self) -> None:
         """Feed complete blocks to the test, stopping at the first incomplete one."""
-        statistic = self.state.statistic
-        while self._blocks and not statistic.is_futile:
+        sequential_test = self.state.statistic
+        while self._blocks and not sequential_test.is_futile:
             block = self._blocks[0]
             finished_trials = [
                 (arm, trial, trial.outcome) for arm, trial in block if trial and trial.closed and trial.outcome
@@ -204,8 +212,8 @@ class PairedTestRunner:
                     failed_by_set[arm.faults] = outcome.result is not ResponseClass.SERVED
                 reached_all_faults |= trial.reached_faults == self.faults
                 arm.add(outcome, failed_by_set[arm.faults])
-            if not statistic.is_significant:
-                statistic.observe(
+            if not sequential_test.is_significant:
+                sequential_test.observe(
                     failed_by_set[self.faults],
                     [failed_by_set[arm.faults] for arm in self._arms[1:]],
                     reached_all_faults=reached_all_faults,
@@ -217,14 +225,14 @@ class PairedTestRunner:
     def is_confirmed(self) -> bool:
         """Whether the set is proven to cause failures and to be minimal."""
         follow_up = self._follow_up_arm
-        statistic = self.state.statistic
-        return statistic.is_significant and (
-            follow_up is None or (follow_up.requests >= statistic.blocks and not self._fails_without_global_fault)
+        sequential_test = self.state.statistic
+        return sequential_test.is_significant and (
+            follow_up is None or (follow_up.requests >= sequential_test.blocks and not self._fails_without_global_fault)
         )
 
     @property
     def _fails_without_global_fault(self) -> bool:
-        """Whether the follow-up arm fails more than once, and more than a third as often as the full set."""
+        """Whether the follow-up arm has more than one failure, and more than a third as many as the full set."""
         return self._follow_up_arm is not None and self._follow_up_arm.failed > max(1, self._arms[0].failed / 3)
 
     @property
@@ -249,7 +257,7 @@ class WeakSpotConfirmer:
         self.tests: list[PairedTestRunner] = []
         self.under_test = FaultSetIndex()
         self.is_full = False
-        """Whether the findings have reached their size limit for weak spots."""
+        """Whether the confirmed weak spots have used up the space that the stored findings reserve for them."""
 
     def run_test(self, state: PairedTestState) -> None:
         """Start or resume a test, and cancel the tests of its supersets."""
@@ -265,7 +273,7 @@ class WeakSpotConfirmer:
         return [test for test in self.tests if test.state.endpoint == endpoint]
 
     def advance(self, now_ms: float, endpoints: Mapping[str, EndpointState]) -> None:
-        """Observe finished blocks, conclude the tests that are decided, and start tests for new suspects."""
+        """Observe finished blocks, conclude the tests that are decided, and start tests for newly suspected sets."""
         for test in list(self.tests):
             test.observe_complete_blocks()
             if test in self.tests and (test.is_confirmed or test.is_abandoned):
@@ -299,7 +307,7 @@ class WeakSpotConfirmer:
             if state.endpoint in endpoints:
                 endpoints[state.endpoint].triage.on_test_abandoned(test.faults)
         elif state.treats_suspicious_as_failure:
-            # Only a confirmed weak spot releases its test's part of the error budget, and this set is not one.
+            # This set is not a weak spot, so its test number is not released for reuse.
             self._space.suspicious_sets.add(test.faults)
         else:
             self.record_weak_spot(now_ms, state.endpoint, state.number, state.arms, endpoints)
@@ -316,10 +324,13 @@ class WeakSpotConfirmer:
         faults = arms[0].faults
         affected_endpoints = [tested_endpoint]
         for name, endpoint in endpoints.items():
-            trials = endpoint.history.touched_by(faults) & endpoint.history.untouched_by(self._space.weak_spots.sets)
-            failures = endpoint.history.count_failed(trials)
+            # Select, as a bit mask, the past trials that reached all of these faults but no known weak spot.
+            trial_mask = endpoint.history.touched_by(faults) & endpoint.history.untouched_by(
+                self._space.weak_spots.sets
+            )
+            failures = endpoint.history.count_failed(trial_mask)
             min_failures = 1 + _FAILURES_PER_BASELINE_RATE * endpoint.baseline.failure_rate
-            if name != tested_endpoint and failures >= min_failures and 2 * failures > trials.bit_count():
+            if name != tested_endpoint and failures >= min_failures and 2 * failures > trial_mask.bit_count():
                 affected_endpoints.append(name)
             endpoint.on_weak_spot(faults)
         self.alpha_budget.release(test_number)

@@ -1,10 +1,12 @@
 """The state of the search for weak spots at one HTTP endpoint, and how each finished trial updates that state.
 
 A *weak spot* is a minimal set of faults that breaks the service. A *trial* is one request with a chosen set of faults,
-and is *closed* once its outcome is final. *Coverage trials* gather evidence about many fault sets at once, and *control
-trials* have no faults. A set *touches* a request that carries the set and reaches the proxies of all its faults. A set
-*holds* once its *hold test* proves it harmless, and is *open* while it needs more trials. *Participants* are the
-requests that become trials.
+and is *closed* once its outcome is final. *Participants* are the requests that become trials. *Coverage trials* gather
+evidence about many fault sets at once, and *control trials* have no faults.
+
+A set *touches* a request if the request carries the set and reaches the proxies of all its faults. Each set has a *hold
+test*, a sequential test of whether the set is harmless. A set *holds* once it is proven harmless, and is *open* while
+it needs more trials.
 
 `EndpointState` passes a trial's outcome to the endpoint's baseline, call graph, failure triage and breaker detection,
 and to the evidence of each fault set that the trial included.
@@ -30,12 +32,16 @@ from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose
 from raftchaos.model.explore.findings import FaultSet, UndecidedReason
 
 MAX_SETS: Final = 40_000
-"""The maximum number of fault sets per endpoint. All pairs fit, but triples may be left out."""
+"""The maximum number of fault sets per endpoint. This suffices for all sets of two faults, but not always of three."""
 _OUTAGE_MARGIN_MS: Final = 600
 """Trials are ignored if they are issued within this time of a burst of failures among requests without faults."""
 _MAX_STRAY_REQUESTS: Final = 3
-"""An endpoint with no more requests than this may never be used again, so the search does not wait for it."""
+"""The largest number of requests for which an endpoint counts as having only stray traffic.
+
+Such an endpoint might never get another request, so the search does not wait for its baseline.
+"""
 _REVIEW_INTERVAL_TRIALS: Final = 25
+"""The number of evaluated trials between two reviews of the call graph."""
 _KEPT_FAILURES: Final = 64
 
 
@@ -96,7 +102,8 @@ class EndpointState:
     def is_open(self, faults: FaultSet, evidence: SetEvidence) -> bool:
         """Return whether a set needs more trials.
 
-        Triples, and sets that cause responses that look like errors, get only a few trials and are not proven to hold.
+        Two kinds of set get only a few trials, and are never proven harmless: sets of three faults, and sets whose
+        responses look like errors.
         """
         if evidence.holds or evidence.reason_to_stop(self.is_noisy):
             return False
@@ -105,11 +112,12 @@ class EndpointState:
         return True
 
     def undecided_reason(self, evidence: SetEvidence) -> UndecidedReason:
-        """Return why a set that does not hold would be undecided if the search ended now."""
+        """Return the reason to report for a set that is not yet proven harmless, if the search were to end now."""
         reason = evidence.reason_to_stop(self.is_noisy) or UndecidedReason.RARE
-        # Requests that fail early reach no proxy, so more traffic would not help.
-        failing = self.baseline.is_unhealthy or (self.is_noisy and reason is UndecidedReason.RARE)
-        return UndecidedReason.FAILS_SOMETIMES if failing else reason
+        # `RARE` means that too few requests reached the set. That would be misleading if requests fail without faults:
+        # they may fail before they reach any proxy, so more traffic would not help.
+        fails_without_faults = self.baseline.is_unhealthy or (self.is_noisy and reason is UndecidedReason.RARE)
+        return UndecidedReason.FAILS_SOMETIMES if fails_without_faults else reason
 
     def update_sets(self) -> None:
         """Recompute the fault sets if the call graph has changed."""
@@ -123,13 +131,13 @@ class EndpointState:
             self.sets_version += 1
 
     def assume_reached(self, proxy: str) -> None:
-        """Assume that all requests reach a proxy at which individual requests cannot be identified."""
+        """Assume that all requests reach a proxy. This is for proxies that cannot identify individual requests."""
         if self.call_graph.routes.get(proxy) != [()]:
             self.call_graph.routes[proxy] = [()]
             self._sets_outdated = True
 
     def record_non_participants(self, now_ms: float, requests: int, failed: int) -> None:
-        """Count requests without a trial token. A burst of failures among them invalidates the surrounding trials."""
+        """Count requests that are not trials. If they show a burst of failures, ignore the trials around that time."""
         if self.baseline.record_non_participants(requests, failed):
             self._outage_until_ms = now_ms + _OUTAGE_MARGIN_MS
             for trial, _ in reversed(self._unobserved):
@@ -189,7 +197,10 @@ class EndpointState:
                     evidence.observe(trial.counts_as_failure, self.space.hold_threshold, trial.baseline_rate)
 
     def _evaluate(self, trial: Trial, outcome: TrialOutcome, sets: list[tuple[FaultSet, SetEvidence]]) -> None:
-        """Count a valid trial. Remove from `sets`, in place, each set whose hold test must not observe the trial."""
+        """Add a valid trial to the endpoint's statistics.
+
+        `sets` is modified in place: only the sets whose hold tests should observe the trial remain.
+        """
         baseline = self.baseline
         reached_faults = trial.reached_faults
         failed = outcome.result in (ResponseClass.FAILED, ResponseClass.LATE)
@@ -216,6 +227,8 @@ class EndpointState:
             evidence.issued_count += 1
             if not self._reach_by_fault.keys().isdisjoint(faults):
                 evidence.reach_probability = prod(self._reach_by_fault.get(fault, 1.0) for fault in faults)
+            # A *solo* success is one in which no other fault touched the request. A solo miss is a trial with exactly
+            # this set in which the request failed or the set did not touch it.
             if faults == reached_faults and not trial.counts_as_failure:
                 evidence.solo_successes += 1
             elif faults == trial.faults:
@@ -232,7 +245,7 @@ class EndpointState:
             self._recent_failures.append(reached_faults)
 
     def _review_call_graph(self) -> None:
-        """Correct the routes that were learned by coincidence."""
+        """Correct the call graph where it was learned from coincidences, and update `_reach_by_fault`."""
         space = self.space
         graph = self.call_graph
         history = self.history
@@ -256,6 +269,7 @@ class EndpointState:
         elif trial.reached_faults == trial.faults and len(trial.faults) <= self.space.exploration.at_once:
             for fault in trial.faults:
                 proxy = self.space.proxy_by_fault[fault]
+                # A *route* is a set of other faults that a request needs in order to reach the proxy.
                 route = without_fault(trial.faults, fault)
                 if route in self.call_graph.routes.get(proxy, ()):
                     route_ms = baseline.median_ms + sum(self.extra_ms.get(other, 0.0) for other in route)
@@ -263,7 +277,11 @@ class EndpointState:
                     self.extra_ms[fault] = baseline.extra_ms(fault)
 
     def on_weak_spot(self, weak_spot: FaultSet) -> None:
-        """Drop the supersets of a new weak spot, and stop counting its failures against the other faults involved."""
+        """Drop the supersets of a new weak spot.
+
+        The recent failures that the weak spot explains are also removed from the evidence of the other sets in those
+        trials.
+        """
         for reached_faults in [faults for faults in self._recent_failures if is_subset(weak_spot, faults)]:
             self._recent_failures.remove(reached_faults)
             for subset in subsets(reached_faults, self.space.exploration.at_once):

@@ -1,18 +1,20 @@
 """The leader's side of a search for weak spots, as a deterministic state machine without I/O.
 
 A *weak spot* is a minimal set of faults that breaks a service, and a *trial* is one request with a chosen set of
-faults. `SearchEngine` consumes the nodes' trial reports, answers each with an assignment of new trials, and produces
-the findings that go into the replicated log. An *assignment* is a batch of trials for one node.
+faults. An *assignment* is a batch of trials for one node. `SearchEngine` consumes the nodes' trial reports, answers
+each with an assignment, and produces the findings that go into the replicated log.
 
-*Coverage trials* examine many sets at once, *diagnostic trials* and *paired tests* examine a suspected set, and
-*control trials* have no faults. *Participants* are the requests that become trials. A *hold test* proves a set
-harmless. A *global fault* affects all requests while it is active, and is confirmed by a *randomization test*. A
-*survey* (`look_only`) only observes traffic. The *failure budget* is the number of requests that the search may cause
-to fail.
+*Participants* are the requests that become trials. *Coverage trials* examine many sets at once, and *control trials*
+have no faults. *Diagnostic trials* and *paired tests* examine a set that is suspected of being a weak spot. A *hold
+test* proves that a set is harmless.
 
-In `Findings`, `cells` holds the result for each fault and pair of faults, `strains` the faults that multiply retries or
-concurrent requests, `turn` the current global fault, and `memory` the checkpoint for the next leader. `DESIGN.md` in
-this package explains the method.
+A *global fault* affects all requests while it is active. A *randomization test*, which activates the fault in randomly
+chosen periods, confirms that it breaks the service.
+
+A *survey* (`look_only`) is a search that only observes traffic. The *failure budget* is the number of requests that the
+search may cause to fail.
+
+`DESIGN.md` in this package explains the method.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ from raftchaos.model.explore.findings import Exploration, ExplorationEndReason, 
 from raftchaos.records.record import pack
 
 _MAX_TICK_MS: Final = 1_000
-"""A longer gap between two calls is a pause, and does not count as search time."""
+"""The most by which one call advances the search's clock. The rest of a longer gap between calls counts as a pause."""
 _PLANNING_INTERVAL_MS: Final = 200
 _ESTIMATE_INTERVAL_MS: Final = 2_000
 _REQUEST_TIMEOUT_MS: Final = 1000 * limits.TRIAL_GRACE_SECONDS
@@ -53,7 +55,7 @@ _ENDPOINT_TIMEOUT_MS: Final = 30_000
 _IDLE_MS_TO_SETTLE: Final = 2_000
 """A search ends once it has had no work for this long."""
 
-# A search that injects nothing, or reaches no proxy, ends after enough control trials or enough time.
+# A survey, or a search whose requests reach no proxy, ends after a number of control trials or after a timeout.
 _CONTROLS_TO_END_SURVEY: Final = 40
 _CONTROLS_TO_GIVE_UP: Final = 100
 _SURVEY_TIMEOUT_MS: Final = 60_000
@@ -64,7 +66,7 @@ _TRIAL_NUMBER_BITS: Final = 36
 _UNLOGGED_TRIALS: Final = 2**16
 """The number of trials that an earlier engine in the same term may have issued after its last checkpoint."""
 
-# A lost trial is charged to the failure budget with the estimated probability that it failed.
+# If a trial's outcome is lost, the failure budget is charged with the estimated probability that it failed.
 _LOST_SUSPECT_TRIAL_COST: Final = 0.5
 _LOST_COVERAGE_TRIAL_COST: Final = 0.02
 
@@ -73,21 +75,23 @@ _CONTROL_INTERVAL: Final = 30
 _CONTROL_INTERVAL_IF_MOST_TAKE_PART: Final = 10
 _CONTROL_INTERVAL_IF_SUSPICIOUS: Final = 4
 _MIN_SUSPICIOUS_RATE: Final = 0.01
+"""The share of control responses that look like errors above which `_CONTROL_INTERVAL_IF_SUSPICIOUS` applies."""
 
 _EARLY_COVERAGE_RANK: Final = 4
-"""While some set has had fewer trials than this, low-priority tests yield to coverage trials."""
+"""While some undecided set has had fewer trials than this, coverage trials take precedence over low-priority tests."""
 _LOW_PRIORITY_INTERVAL: Final = 4
-"""While low-priority tests yield, they still get trials in one out of this many assignments."""
+"""While coverage trials take precedence, low-priority tests get trials in one out of this many assignments."""
 
-# Each period of a randomization test lasts at least this long, and long enough for this many trials.
+# Each period of a randomization test lasts at least `_MIN_TEST_PERIOD_MS`, and long enough for
+# `_TRIALS_PER_TEST_PERIOD` trials.
 _MIN_TEST_PERIOD_MS: Final = 700
 _TRIALS_PER_TEST_PERIOD: Final = 3
 _MIN_TRAFFIC_SHARE_FOR_GLOBAL_FAULTS: Final = 0.05
-"""An endpoint that reaches no other proxy is tested with global faults only if it has this share of all requests."""
+"""The share of all requests that an endpoint needs to be tested with global faults if it calls no known proxy."""
 _MAX_SECONDS_TO_DEFER_GLOBAL_FAULTS: Final = 120
 """Global faults wait for the remaining hold tests only if those are expected to end within this time."""
 _ENCODING_OVERHEAD_BYTES: Final = 64
-"""The space that is reserved for the headers of the cells and the checkpoint in the encoded findings."""
+"""The space reserved in the encoded findings for the headers of their fields `cells` and `memory`."""
 
 
 class SearchEngine:
@@ -118,7 +122,7 @@ class SearchEngine:
         self._participants = logged.participants
         self._failed = logged.failed
         self._ending = logged.ending
-        # Final findings are kept as they are, because they have no checkpoint from which to rebuild them.
+        # The findings of a finished search have no checkpoint from which they could be rebuilt, so keep them unchanged.
         self._final_findings = logged if logged.ending else None
         self._term_base = term << _TRIAL_NUMBER_BITS
         last_number = self._term_base + self._checkpoint.trials_issued
@@ -138,7 +142,8 @@ class SearchEngine:
         self._global_faults_enabled = bool(self._global_faults.state.active_ms)
         if self._global_faults_enabled:
             self._global_faults.end_phase(self._now_ms)
-        # This holds the time of the last estimate and its result. The first call computes a new one.
+        # The time of the last estimate of the remaining seconds, and its result. The initial time is in the past, so
+        # that the first call of `_remaining_seconds` computes a new estimate.
         self._cached_estimate: tuple[float, float | None] = -_ESTIMATE_INTERVAL_MS, logged.remaining_seconds
 
     def _tick(self, now_ms: float) -> None:
@@ -156,6 +161,7 @@ class SearchEngine:
         request_counts = Counter[str]()
         for counts in report.endpoints:
             self._requests += counts.requests
+            # `OTHER` stands for all endpoints that are not counted individually.
             if counts.endpoint == OTHER:
                 continue
             endpoint = self._scheduler.find_or_add(self._now_ms, counts.endpoint)
@@ -198,7 +204,7 @@ class SearchEngine:
             )
 
     def _record_non_participants(self, endpoint: EndpointState, requests: int, failed: int) -> None:
-        """Count requests without a token, and charge the failures that a global fault caused to the budget."""
+        """Count requests that are not trials, and charge failures caused by a global fault to the failure budget."""
         if self._global_faults.active is not None:
             endpoint.baseline.non_participants += requests
             if not endpoint.baseline.is_unhealthy:
@@ -207,12 +213,13 @@ class SearchEngine:
         elif self._global_faults.is_steady(self._now_ms):
             endpoint.record_non_participants(self._now_ms, requests, failed)
         else:
-            # A request that fails slowly may end after the global fault that caused its failure, so charge the excess.
+            # A global fault was active recently or is about to be. A slow request may fail after the fault has ended,
+            # so charge the failures that exceed the usual failure rate.
             endpoint.baseline.non_participants += requests
             self._failed += max(0, failed - ceil(endpoint.baseline.failure_rate * requests))
 
     def _monitor_global_fault(self, endpoint: EndpointState, requests: int, failed: int) -> None:
-        """Count requests that had only the global fault, and end that fault at once if too many requests fail."""
+        """Count requests that had only the global fault. If too many fail, end the fault and start testing it."""
         if self._global_faults.detect_failures(endpoint.name, requests, failed, endpoint.baseline.failure_rate):
             self._start_randomization_test(endpoint)
 
@@ -251,9 +258,9 @@ class SearchEngine:
         elif failed and trial.faults:
             self._checkpoint.estimated_failures += 1
         elif outcome is None and not trial.unused and trial.faults:
-            had_suspect = trial.purpose in (TrialPurpose.PAIRED_TEST, TrialPurpose.DIAGNOSTIC)
+            had_suspected_set = trial.purpose in (TrialPurpose.PAIRED_TEST, TrialPurpose.DIAGNOSTIC)
             self._checkpoint.estimated_failures += (
-                _LOST_SUSPECT_TRIAL_COST if had_suspect else _LOST_COVERAGE_TRIAL_COST
+                _LOST_SUSPECT_TRIAL_COST if had_suspected_set else _LOST_COVERAGE_TRIAL_COST
             )
         if endpoint is None:
             return
@@ -270,7 +277,7 @@ class SearchEngine:
     # ---- Assignments
 
     def next_assignment(self, now_ms: float, node: str) -> Assignment:
-        """Return a node's trials until its next report. Call this at most once after each `on_report`."""
+        """Return the trials that a node should run until its next report. Call this at most once per `on_report`."""
         self._tick(now_ms)
         if not self._ending and self._now_ms - self._planned_ms >= _PLANNING_INTERVAL_MS:
             self._planned_ms = self._now_ms
@@ -285,7 +292,7 @@ class SearchEngine:
         return Assignment(tuple(assignments), self._global_faults.active)
 
     def _remaining_budget(self) -> float:
-        """Return how many more trials may have faults, so that the budget holds even if all trials in flight fail."""
+        """Return how many more trials may have faults within the budget, even if all trials in flight fail."""
         return (
             self._exploration.failures_at_most
             - self._failed
@@ -296,8 +303,13 @@ class SearchEngine:
     def _assign_endpoint(
         self, endpoint: EndpointState, node: str, share: float, trial_count: int
     ) -> EndpointAssignment:
-        """Issue an endpoint's trials: targeted ones first, then coverage trials, or controls if faults are paused."""
+        """Issue `trial_count` trials for an endpoint.
+
+        Trials of specific sets come first, and coverage trials fill the rest. If no faults may be injected at present,
+        all trials are controls.
+        """
         global_fault = self._global_faults.active
+        # The state is *steady* if a request that starts now cannot be affected by a global fault starting or ending.
         is_steady = self._global_faults.is_steady(self._now_ms)
         control_faults = () if global_fault is None else (global_fault,)
         is_paused = endpoint.is_paused(self._now_ms)
@@ -344,7 +356,7 @@ class SearchEngine:
     # ---- Planning
 
     def _plan(self) -> None:
-        """Advance all tests, divide the participants anew, and check whether the search is over."""
+        """Advance all tests, redistribute participants among the endpoints, and check whether the search is over."""
         if self._space.global_faults:
             self._advance_global_faults()
         self._confirmer.advance(self._now_ms, self._endpoints)
@@ -369,7 +381,7 @@ class SearchEngine:
         ]
 
     def _advance_global_faults(self) -> None:
-        """Add the global faults to the endpoints' sets, and advance their phases and their randomization test."""
+        """Add the global faults to each endpoint's sets, and advance the faults' schedule and randomization test."""
         space = self._space
         global_scheduler = self._global_faults
         total_rate = sum(endpoint.request_rate(self._now_ms) for endpoint in self._endpoints.values())
@@ -391,11 +403,12 @@ class SearchEngine:
             global_scheduler.conclude_test(self._now_ms, test)
             if test.is_significant:
                 self._confirmer.record_weak_spot(self._now_ms, test.endpoint, test.number, test.arms, self._endpoints)
-        # A global fault that breaks the service may end the task, so the other weak spots are searched for first.
-        knows_traffic = self._now_ms - self._started_ms >= _WARM_UP_MS / 2
+        # A global fault that breaks the service may end the task, so search for the other weak spots first.
+        # `has_pending_work(None)` refers to the work that needs no global fault.
+        has_observed_traffic = self._now_ms - self._started_ms >= _WARM_UP_MS / 2
         if (
             not self._global_faults_enabled
-            and knows_traffic
+            and has_observed_traffic
             and not self._scheduler.has_pending_work(None, include_hold_tests=False)
         ):
             self._global_faults_enabled = (
@@ -458,13 +471,18 @@ class SearchEngine:
     # ---- Findings
 
     def findings(self) -> Findings:
-        """Return the current findings and a checkpoint, in at most `limits.MAX_FINDINGS_BYTES` bytes."""
+        """Return the current findings and a checkpoint, in at most `limits.MAX_FINDINGS_BYTES` bytes.
+
+        In the result, `cells` contains the result for each fault and each pair of faults. `reach` says whether the
+        trial header arrives at each proxy. `strains` lists the faults that multiply retries or concurrent requests.
+        `turn` is the current global fault, and `memory` is the checkpoint for the next leader.
+        """
         if self._final_findings is not None:
             return self._final_findings
         space = self._space
         endpoints = list(self._endpoints.values())
-        # Whether the trial header reaches the proxies is unknown while requests fail before any proxy, as they do in an
-        # overloaded service.
+        # If requests fail before they reach any proxy, as they do in an overloaded service, it is unknown whether the
+        # header that identifies a trial is propagated to the proxies.
         reach_is_known = self._ending or any(
             endpoint.accepts_faults or (endpoint.baseline.controls >= INITIAL_CONTROLS and endpoint.call_graph.routes)
             for endpoint in endpoints
@@ -474,6 +492,7 @@ class SearchEngine:
         if (global_test := self._global_faults.state.test) is not None:
             arms_under_test.append(global_test.arms[0])
         counts_by_suspected_set = {arm.faults: (arm.requests, arm.failed) for arm in arms_under_test}
+        # `passing` says whether the header reaches the proxy intact.
         propagation_by_proxy = {proxy_reach.proxy: proxy_reach.passing for proxy_reach in reach}
         is_settled = self._ending is ExplorationEndReason.SETTLED
         cells = list(
@@ -510,8 +529,8 @@ class SearchEngine:
         encoded_checkpoint = b"" if self._ending else encode_checkpoint(checkpoint, endpoints, free_bytes // 3)
         free_bytes -= len(encoded_checkpoint)
         if len(pack(cells)) > free_bytes:
-            # A set without a cell is shown as open, so dropping cells never makes a false claim.
-            # Sort the least informative cells to the end, and drop a tenth at a time.
+            # A set without a cell is shown as not yet decided, so dropping cells never leads to a false claim. Sort the
+            # least informative cells to the end, and drop a tenth of the cells at a time.
             cells.sort(key=lambda cell: (cell.state is FaultSetState.OPEN, cell.state is FaultSetState.NEVER_TOGETHER))
             while cells and len(pack(cells)) > free_bytes:
                 del cells[len(cells) * 9 // 10 :]
@@ -521,8 +540,9 @@ class SearchEngine:
 def _control_interval(endpoint: EndpointState, share: float) -> int:
     """Return the average number of coverage trials for each control trial.
 
-    Controls measure how many responses look like errors without any fault. If most requests become trials, too few
-    ordinary requests remain to measure the normal failure rate. Controls then have to measure that rate as well.
+    Controls measure how many responses look like errors without any fault. `share` is the share of the endpoint's
+    requests that become trials. If it is high, too few other requests remain to measure the normal failure rate, so
+    controls have to measure that rate as well.
     """
     if endpoint.baseline.conservative_suspicious_rate > _MIN_SUSPICIOUS_RATE:
         return _CONTROL_INTERVAL_IF_SUSPICIOUS
