@@ -294,7 +294,7 @@ class MembershipManager:
                 return
             try:
                 await self._peer.log.remove_member(name, timeout=limits.MEMBERSHIP_TIMEOUT)
-            except Refused as error:
+            except (Refused, NoQuorum) as error:
                 raise OutcomeUnknown(
                     f"{name} has left the node registry, but is still a Raft member: {error.message}",
                     hint="start the peers that are down; the leader then completes the removal",
