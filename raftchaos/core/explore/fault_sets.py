@@ -1,8 +1,8 @@
 """Operations on sets of faults, and the space of sets in which raftchaos searches for weak spots.
 
-A *weak spot* is a minimal set of faults that breaks a service. `Exploration` holds the settings of that search. A fault
-is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes. A *global fault*
-cannot be limited to single requests.
+A *weak spot* is a minimal set of faults that breaks a service. `Exploration` holds the settings of the search. A fault
+is an index into `Exploration.candidates`, and a set of faults is a sorted tuple of such indexes. Each fault is injected
+by one proxy. A *global fault* cannot be limited to single requests, so it affects all of them.
 """
 
 from __future__ import annotations
@@ -35,10 +35,11 @@ def without_fault(faults: FaultSet, fault: int | None) -> FaultSet:
 
 
 class FaultSetIndex:
-    """A collection of fault sets, indexed to find quickly whether another set contains one of them."""
+    """A collection of fault sets that can quickly tell whether any of them is a subset of a given set."""
 
     def __init__(self, sets: Iterable[FaultSet] = ()) -> None:
         self.sets: list[FaultSet] = []
+        # For each fault, the indexed sets that include it, each with that fault removed.
         self._remainders_by_fault: dict[int, list[frozenset[int]]] = {}
         for faults in sets:
             self.add(faults)
@@ -50,11 +51,11 @@ class FaultSetIndex:
             self._remainders_by_fault.setdefault(fault, []).append(frozenset(faults) - {fault})
 
     def matches_with(self, faults: FaultSet, fault: int) -> bool:
-        """Return whether some indexed set includes `fault`, and has all its other faults in `faults`."""
+        """Return whether adding `fault` to `faults` would complete an indexed set that includes `fault`."""
         return any(remainder.issubset(faults) for remainder in self._remainders_by_fault.get(fault, ()))
 
     def matches(self, faults: FaultSet) -> bool:
-        """Return whether `faults` contains an indexed set."""
+        """Return whether any indexed set is a subset of `faults`."""
         return any(self.matches_with(faults, fault) for fault in faults if fault in self._remainders_by_fault)
 
 
@@ -72,7 +73,7 @@ class SearchSpace:
         self.global_faults = frozenset(
             fault
             for fault, candidate in enumerate(exploration.candidates)
-            if candidate.everybody  # This flag marks a global fault.
+            if candidate.everybody  # `everybody` is true for a global fault.
         )
         """The faults that cannot be limited to single requests."""
         self.weak_spots = FaultSetIndex(exploration.known)
@@ -82,14 +83,21 @@ class SearchSpace:
         fault_count = len(self.proxy_by_fault)
         pair_count = (fault_count**2 - sum(len(faults) ** 2 for faults in self.faults_by_proxy.values())) // 2
         self.hold_threshold = (fault_count + (pair_count if exploration.at_once > 1 else 0)) / ALPHA
-        """The e-value that proves a set harmless, with a Bonferroni correction for all single faults and pairs."""
+        """The e-value (a measure of statistical evidence) at which a set is proven harmless.
+
+        It includes a Bonferroni correction for testing all single faults and pairs. Pairs count only if
+        `exploration.at_once`, the maximum size of a weak spot, is above 1.
+        """
 
     def global_fault_in(self, faults: FaultSet) -> int | None:
         """Return the global fault in a set, or None if it has none."""
         return next((fault for fault in faults if fault in self.global_faults), None) if self.global_faults else None
 
     def can_add(self, faults: FaultSet, fault: int) -> bool:
-        """Return whether `fault` can join a set, which may have one fault per proxy and one global fault."""
+        """Return whether `fault` can be added to `faults`.
+
+        A set may have at most one fault per proxy, and at most one global fault.
+        """
         if fault in self.global_faults and self.global_fault_in(faults) is not None:
             return False
         return all(self.proxy_by_fault[other] != self.proxy_by_fault[fault] for other in faults)

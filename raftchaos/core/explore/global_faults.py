@@ -1,12 +1,13 @@
 """Schedules global faults, and tests whether one of them breaks the service by itself.
 
-A *global fault* cannot be limited to single requests, so it affects all of them. The scheduler alternates between
-*phases* with one global fault and phases with none, each of random length. A *trial* is a request whose outcome is
-tracked by the *search*, which looks for sets of faults that break the service.
+This module is part of the *search* for sets of faults that break a service. A *trial* is a request whose outcome the
+search tracks. A *global fault* cannot be limited to single requests, so it affects all of them. The scheduler
+alternates between *phases* with one global fault and phases with none, each of random length.
 
-If requests that have only the global fault start to fail, the phase ends at once and a *randomization test* begins.
-Each block of that test has several short periods, of which one is chosen at random to have the fault. This confirms
-that the fault breaks the service while exposing all requests for only a few seconds.
+If requests that have only the global fault start to fail, the phase ends at once and a *randomization test* begins. The
+test runs in *blocks*. Each block consists of several short *periods*, and the fault is active in only one of them,
+chosen at random. The test can thus confirm that the fault breaks the service, although the fault is active for only a
+few seconds.
 """
 
 from __future__ import annotations
@@ -29,17 +30,21 @@ _MAX_PHASE_MS: Final = 20_000
 _MAX_TOTAL_ACTIVE_MS: Final = 300_000
 """The longest time for which one global fault is active, summed over all phases."""
 _DEFAULT_DRAIN_MS: Final = 500
-"""The time that trials in flight get to finish before a switch, if the document sets no latency limit."""
+"""The time that trials in flight get to finish before the phase changes, if the experiment sets no latency limit."""
 _MAX_DRAIN_MS: Final = 9_000
 _DEFAULT_OVERDUE_MS: Final = 5_000
-"""The time after which a trial counts as hanging, if the document sets no latency limit."""
+"""The time after which a trial counts as hanging, if the experiment sets no latency limit."""
 
-# A CUSUM detector ends a phase when the failures exceed the expected number by the threshold.
+# A CUSUM (cumulative sum) detector ends a phase when there are `_ALARM_THRESHOLD` more failures than expected. The
+# expected failure rate is the sum of the tolerated rate, a margin, and a multiple of the rate without faults.
 _ALARM_THRESHOLD: Final = 3.0
 _ALARM_RATE_MARGIN: Final = 0.04
 _ALARM_BACKGROUND_FACTOR: Final = 1.5
 _OVERDUE_ASSIGNMENTS_FOR_ALARM: Final = 3
-"""The number of assignments (batches of trials) that must be overdue. One or two may simply have been lost."""
+"""The number of assignments (batches of trials) that must be overdue before an endpoint counts as hanging.
+
+One or two assignments may simply have been lost.
+"""
 
 _PERIODS_PER_BLOCK: Final = 8
 _MAX_PERIOD_MS: Final = 10_000.0
@@ -47,23 +52,28 @@ _PERIOD_GAP_MS: Final = 300
 """The time between two periods of a block, in which no global fault is active."""
 _MAX_TEST_BLOCKS: Final = 8
 _MIN_GROWTH_PER_BLOCK: Final = 1.5
-"""A test is abandoned if its evidence (`e_value`) falls below 0.5 * (this factor ** the number of blocks)."""
+"""The factor by which each block should multiply a test's evidence (`e_value`).
+
+A test is abandoned if its evidence is less than half of what this growth would have produced.
+"""
 _MAX_ABANDONED_TESTS: Final = 2
 _NOISY_TEST_WEIGHT: Final = 0.25
 """How much an abandoned test counts toward `_MAX_ABANDONED_TESTS` if requests also failed without the fault."""
 
 
 class RandomizationTest(Struct, array_like=True):
-    """The test of one global fault by itself, as it is checkpointed for the next leader."""
+    """The state of the test of one global fault. It is checkpointed so that the cluster's next leader can continue."""
 
     fault: int
     endpoint: str
     number: int
+    """The test's position among all statistical tests of the search, which determines its rejection threshold."""
     period_ms: float
     arms: tuple[ArmCounts, ArmCounts]
-    """The requests with the fault, and those without it."""
+    """The counts of the requests with the fault, and of those without it."""
     e_value: float = 1.0
     blocks: int = 0
+    """The number of completed blocks."""
 
     @property
     def is_significant(self) -> bool:
@@ -78,7 +88,7 @@ class RandomizationTest(Struct, array_like=True):
 
 
 class GlobalFaultState(Struct, array_like=True):
-    """The state of the scheduler that is checkpointed for the next leader."""
+    """The part of the scheduler's state that is checkpointed for the cluster's next leader."""
 
     active_ms: dict[int, float] = {}
     """The total time for which each global fault has been active."""
@@ -95,14 +105,19 @@ class GlobalFaultScheduler:
         self.active: int | None = None
         """The global fault that is active now, if any."""
         self._rng = rng
+        # A fault is allowed to raise the failure rate by this much.
         self._tolerance = exploration.error_share
-        # Before a switch, the trials in flight get this much time to finish.
+        # Before the phase changes, the trials in flight get this much time to finish. `late_ms` is the latency limit.
         self._drain_ms = min(_MAX_DRAIN_MS, exploration.late_ms or _DEFAULT_DRAIN_MS)
         self._overdue_ms = (exploration.late_ms or _DEFAULT_OVERDUE_MS) + _PROPAGATION_MS
+        # A phase is *steady* once its change of the global fault has taken full effect. `_until_ms` is the end of the
+        # current phase, or of the current period during a test.
         self._phase_started_ms = self._steady_from_ms = self._until_ms = self._now_ms = 0.0
-        # This holds the time of the next switch, and the global fault that follows it.
+        # The time of the next phase change, and the global fault of the new phase.
         self._pending_switch: tuple[float, int | None] | None = None
+        # For each endpoint, the cumulative number of failures in excess of the expected number.
         self._cusum: dict[str, float] = {}
+        # The trials of each period of the current block.
         self._periods: list[list[Trial]] = []
         self._faulty_period = 0
 
@@ -118,16 +133,17 @@ class GlobalFaultScheduler:
         )
 
     def on_node_out_of_sync(self, now_ms: float) -> None:
-        """Postpone the steady part of the phase, because a node lacks the active global fault."""
+        """Delay the time at which the phase counts as steady, because a node has not activated the global fault yet."""
         self._steady_from_ms = max(self._steady_from_ms, now_ms + _PROPAGATION_MS / 2)
 
     def advance(self, now_ms: float, waiting_faults: list[int], has_work: Callable[[int | None], bool]) -> bool:
-        """Advance to `now_ms`, and return whether the phase changed, which invalidates the trials in flight.
+        """Advance to `now_ms`, and return whether the phase changed. A change invalidates the trials in flight.
 
         Args:
             now_ms: The search's current time.
             waiting_faults: The global faults that need further phases.
-            has_work: Returns whether there is work under a given global fault, or under none.
+            has_work: Returns whether the search needs trials while the given global fault is active. None stands for no
+                global fault.
         """
         if self.active is not None:
             self.state.active_ms[self.active] = self.state.active_ms.get(self.active, 0) + now_ms - self._now_ms
@@ -151,12 +167,15 @@ class GlobalFaultScheduler:
         self._pending_switch = None
         self._cusum = {}
         self._phase_started_ms = now_ms
-        # The end of a fault takes longer to settle, because the service must reconnect.
+        # Removing a fault takes longer to have its full effect than injecting it, because the service must reconnect.
         self._steady_from_ms = now_ms + _PROPAGATION_MS * (2 if global_fault is None else 1)
         self._until_ms = now_ms + _MAX_PHASE_MS / 2 + self._rng.below(_MAX_PHASE_MS // 2)
 
     def detect_failures(self, endpoint: str, requests: int, failed: int, background_rate: float) -> bool:
-        """Count requests that had only the active global fault, and return whether too many of them fail."""
+        """Count requests that had only the active global fault, and return whether too many of them failed.
+
+        `background_rate` is the endpoint's failure rate without faults.
+        """
         if self.active is None or self.state.test is not None:
             return False
         expected_rate = self._tolerance + _ALARM_RATE_MARGIN + _ALARM_BACKGROUND_FACTOR * background_rate
@@ -165,9 +184,10 @@ class GlobalFaultScheduler:
         return excess >= _ALARM_THRESHOLD
 
     def find_hanging_endpoint(self, now_ms: float, in_flight: Iterable[Trial]) -> str | None:
-        """Return an endpoint whose trials with only the active global fault do not finish, if there is one."""
+        """Return an endpoint at which trials hang although they have only the active global fault, or None."""
         if self.active is None or self.state.test is not None:
             return None
+        # The trials of one assignment share an issue time, so the distinct times count the overdue assignments.
         issue_times: dict[str, set[float]] = {}
         for trial in in_flight:
             if trial.faults == (self.active,) and not trial.outcome and now_ms - trial.issued_ms > self._overdue_ms:
@@ -175,7 +195,7 @@ class GlobalFaultScheduler:
         return next((name for name, times in issue_times.items() if len(times) >= _OVERDUE_ASSIGNMENTS_FOR_ALARM), None)
 
     def end_phase(self, now_ms: float) -> None:
-        """End the current phase at once, even if a previous leader started it."""
+        """End the current phase at once, even if a previous leader of the cluster started it."""
         self._switch(now_ms, None)
         self._periods = []
         self._until_ms = self._steady_from_ms
@@ -190,13 +210,13 @@ class GlobalFaultScheduler:
         self.end_phase(now_ms)
 
     def on_trial_issued(self, now_ms: float, trial: Trial) -> None:
-        """Add a new trial to the current period of the randomization test, if one is running at its endpoint."""
+        """Add a new trial to the current period, if a randomization test is running at the trial's endpoint."""
         test = self.state.test
         if test and self._periods and trial.endpoint == test.endpoint and now_ms < self._until_ms - _PERIOD_GAP_MS:
             self._periods[-1].append(trial)
 
     def _advance_test(self, now_ms: float, test: RandomizationTest) -> None:
-        """Start the next period when the current one is over, and observe the block once all its trials are closed."""
+        """Start the next period when the current one is over. Evaluate the block once all its trials have finished."""
         if now_ms >= self._until_ms - _PERIOD_GAP_MS:
             self.active = None
         if now_ms < self._until_ms:
@@ -227,7 +247,7 @@ class GlobalFaultScheduler:
         self._periods = []
 
     def conclude_test(self, now_ms: float, test: RandomizationTest) -> None:
-        """End a randomization test that has become significant or futile."""
+        """End a randomization test that has proven the fault harmful, or that is being abandoned."""
         if test.is_futile:
             _, without_fault_arm = test.arms
             weight = _NOISY_TEST_WEIGHT if without_fault_arm.failed else 1.0

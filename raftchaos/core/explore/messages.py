@@ -1,9 +1,11 @@
-"""The messages between the search for weak spots, which runs on the leader, and the proxies.
+"""The messages that the search for weak spots exchanges with the proxies.
 
-A *weak spot* is a minimal set of faults that breaks a service. A *trial* is one request with a chosen set of faults.
-The leader sends each node an `Assignment` of trial tokens. The *entry*, the proxy in front of the service, attaches
-each token to one request in a header that the services propagate, and the other proxies inject the faults that the
-token names. Nodes send the outcomes back in a `TrialReport`.
+A *weak spot* is a minimal set of faults that breaks a service. The search runs on the cluster's leader, and the proxies
+run on the nodes. A *trial* is one request with a chosen set of faults, and its *token* names those faults.
+
+The leader sends each node an `Assignment` of tokens. The *entry* is the proxy in front of the service. It attaches each
+token to one request, in a header that the service copies into its own outgoing requests. The other proxies read the
+token and inject its faults. Nodes send the outcomes back in a `TrialReport`.
 
 A *global fault* cannot be limited to single requests, so it affects all requests while an assignment names it.
 Assignments expire, so no request gets a fault once the leader is gone.
@@ -22,7 +24,7 @@ from raftchaos.model.explore.findings import FaultIndex, FaultSet
 from raftchaos.records.record import Count, Finite, Record, Text
 
 WILDCARD: Final = "{any}"
-"""The placeholder in an endpoint's name for words that vary like identifiers, such as product names."""
+"""The placeholder in an endpoint's path for a variable segment, such as a product name."""
 _MAX_PATH_SEGMENTS: Final = 8
 
 
@@ -30,7 +32,7 @@ class TrialToken(Record, frozen=True, array_like=True):
     """The number and the faults of one trial. A token is attached to at most one request."""
 
     number: Count
-    """A number that is unique within the task, across all leaders."""
+    """A number that is unique within the search, even if the leader changes."""
     faults: FaultSet
     """The faults to inject, which never include a global fault."""
 
@@ -46,7 +48,7 @@ class EndpointAssignment(Record, frozen=True, array_like=True):
     share: Annotated[float, Meta(ge=0, le=1)]
     """The share of the endpoint's requests that should become trials. The experiment's limits apply regardless."""
     tokens: Annotated[tuple[TrialToken, ...], Meta(max_length=limits.MAX_ASSIGNED_TRIALS)]
-    """The tokens in the order of use. The choice of a request never depends on the token's faults."""
+    """The tokens in the order of use. The entry selects a request without regard to the faults of the next token."""
 
 
 class Assignment(Record, frozen=True, omit_defaults=True):
@@ -62,9 +64,12 @@ class ResponseClass(IntEnum):
 
     SERVED = 0
     FAILED = 1
-    """The request failed by the rules of a traffic probe, or its response contains one of the document's error texts.
+    """The response contains one of the experiment's error texts, or is a failure by the rules of a traffic probe.
+
+    A *traffic probe* is a health check that observes live requests.
     """
     LATE = 2
+    """The request exceeded the experiment's latency limit."""
     LOOKS_WRONG = 3
     """The response is *suspicious*: a redirect, a 4xx status or a body that resembles an error.
 
@@ -84,12 +89,15 @@ class TrialOutcome(Record, frozen=True, array_like=True):
 
 
 class NonParticipantCounts(Record, frozen=True, array_like=True):
-    """The finished requests of one endpoint that had no trial token. Requests of probes are not counted."""
+    """The counts of one endpoint's finished requests that had no trial token.
+
+    The requests of probes (the health checks of raftchaos) are not counted.
+    """
 
     endpoint: Text
-    """The endpoint's name. Only the busiest endpoints are named.
+    """The endpoint's name. Only the busiest endpoints are reported individually.
 
-    The rest are summed under `raftchaos.core.stats.traffic_bucket.OTHER`, and get no trials.
+    The others are summed under the name `raftchaos.core.stats.traffic_bucket.OTHER`, and get no trials.
     """
     requests: Count
     failed: Count
@@ -105,7 +113,7 @@ class ProxyObservation(Record, frozen=True, array_like=True):
     with_altered_token: Count
     """The number of requests whose token was altered on the way, and was therefore ignored."""
     other_protocols: Count
-    """The number of exchanges or connections of other protocols."""
+    """The amount of traffic in other protocols, counted in request-response exchanges or in connections."""
     trial_numbers: tuple[Count, ...]
     """The trial number of each request with a token, recorded on arrival. A repeated number indicates a retry."""
     grpc_calls: Count = 0
@@ -113,11 +121,11 @@ class ProxyObservation(Record, frozen=True, array_like=True):
 
 
 class InjectionCounts(Record, frozen=True, array_like=True):
-    """The effect of one candidate fault. There may be no effect if the fault does not apply to the traffic."""
+    """How often one fault had an effect. A fault that does not apply to the proxy's traffic has none."""
 
     fault: FaultIndex
     effect_count: Count
-    """The number of times that the fault changed anything."""
+    """The number of times that the fault altered the traffic."""
     completed_requests: Count
     """The number of requests whose token named the fault and whose client received a complete response."""
 
@@ -127,17 +135,17 @@ class TrialReport(Record, frozen=True, omit_defaults=True):
 
     outcomes: tuple[TrialOutcome, ...] = ()
     unused_trial_numbers: tuple[Count, ...] = ()
-    """The numbers of the trials that were replaced or expired before any request got them."""
+    """The numbers of the trials whose tokens expired or were replaced before they were attached to a request."""
     endpoints: tuple[NonParticipantCounts, ...] = ()
     proxies: tuple[ProxyObservation, ...] = ()
     injection_counts: tuple[InjectionCounts, ...] = ()
-    """The effects of the candidate faults. Several items for the same fault add up."""
+    """The effects of the faults. If a fault appears more than once, its counts must be added."""
     global_fault: FaultIndex | None = None
     """The global fault that has been active on this node without interruption since the last report."""
     oldest_open_trial: Count | None = None
     """The lowest trial number in flight at the entry, or None if that is unknown.
 
-    A trial with a lower number was lost if it has expired and has no outcome.
+    The leader considers a trial with a lower number lost if its token has expired and no outcome has arrived.
     """
 
 
@@ -153,9 +161,9 @@ def endpoint_families(endpoint: str) -> list[str]:
     ]
     trailing_wildcards = ["/".join((*segments[:index], WILDCARD, WILDCARD)) for index in range(last_index - 1, 0, -1)]
     return [
-        name
-        for name in dict.fromkeys((*single_wildcards, *trailing_wildcards))
-        if len(name) <= limits.MAX_ENDPOINT_LENGTH
+        pattern
+        for pattern in dict.fromkeys((*single_wildcards, *trailing_wildcards))
+        if len(pattern) <= limits.MAX_ENDPOINT_LENGTH
     ]
 
 

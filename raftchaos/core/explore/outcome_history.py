@@ -1,10 +1,10 @@
-"""A bitmap index of an endpoint's latest trials, and the Bayesian odds that a set of faults explains their failures.
+"""A bitmap index of the latest trials at one endpoint, used to estimate which set of faults causes failures.
 
-A *trial* is one request with a chosen set of faults, and a fault *touches* the request if the request reaches the
-fault's proxy. A *weak spot* is a minimal set of faults that breaks the service.
+A *trial* is one request with a chosen set of faults. Each fault is injected by a proxy, and *touches* the trial if the
+request reaches that proxy. A *weak spot* is a minimal set of faults that breaks the service.
 
-A group of trials is an integer *mask* with one bit for each trial. The odds only guide which set is tried next; they
-prove nothing.
+A group of trials is represented as an integer *mask* with one bit for each trial. From these masks, the module computes
+the Bayesian odds that a set is a weak spot. The odds only guide which set is tried next; they prove nothing.
 """
 
 from __future__ import annotations
@@ -16,20 +16,20 @@ from typing import Final
 from raftchaos.model.explore.findings import FaultSet
 
 _KEPT_TRIALS: Final = 1024
-"""The history holds between this many trials and twice as many."""
+"""The number of trials that the history keeps when it drops old ones. It does so at twice this size."""
 PRIOR_ODDS: Final = (0.0, 0.15, 0.03, 0.004)
 """The prior odds that a set is a weak spot, indexed by its size."""
 _SEVERITIES: Final = ((0.95, 0.7), (0.5, 0.2), (0.2, 0.1))
-"""The prior distribution of weak spots, as pairs of a failure rate and the share of weak spots that have it."""
+"""The prior distribution of a weak spot's failure rate, as pairs of (failure rate, probability)."""
 STREAK_LIKELIHOOD: Final = tuple(
     sum(weight * (1 - rate) ** streak for rate, weight in _SEVERITIES) for streak in range(32)
 )
-"""The probability that n consecutive requests succeed although they have a weak spot's faults, indexed by n."""
+"""At index n, the probability that n consecutive requests succeed although a weak spot's faults touch them."""
 _MAX_LOG_LIKELIHOOD_RATIO: Final = 200.0  # This keeps `exp` from overflowing.
 
 
 class OutcomeHistory:
-    """For each recent trial: the faults that touched it, the proxies that it reached, and whether it failed."""
+    """The recent trials, each with the faults that touched it, the proxies that it reached, and whether it failed."""
 
     def __init__(self) -> None:
         self._count = 0
@@ -38,7 +38,10 @@ class OutcomeHistory:
         self._failed = 0  # The mask of the failed trials.
 
     def add(self, reached_faults: FaultSet, reached_proxies: Iterable[str], failed: bool) -> None:
-        """Record a trial, and drop the older half of the history if it is full."""
+        """Record a trial, and drop the older half of the history if it is full.
+
+        `reached_faults` are the faults that touched the trial.
+        """
         if self._count == 2 * _KEPT_TRIALS:
             self._count = _KEPT_TRIALS
             self._touched = {fault: mask >> _KEPT_TRIALS for fault, mask in self._touched.items()}
@@ -61,7 +64,7 @@ class OutcomeHistory:
         return mask
 
     def untouched_by(self, sets: Iterable[FaultSet]) -> int:
-        """Return the mask of all trials except those that were touched by every fault of one of these sets."""
+        """Return the mask of the trials that `touched_by` selects for none of these sets."""
         mask = self.touched_by(())
         for faults in sets:
             mask &= ~self.touched_by(faults)

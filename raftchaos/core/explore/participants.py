@@ -1,8 +1,11 @@
 """Decides which nodes take part in a search for weak spots, and how long to wait for missing nodes.
 
 A *weak spot* is a minimal set of faults that breaks a service, and `Exploration` holds the settings of the search. A
-node takes part if it runs one of the search's proxies: the *entry*, which is in front of the service, or a proxy that
-may get faults. A *run* is one node's part in the search, and a node's *slot* tracks the state of its runs.
+node takes part if it hosts one of the search's proxies. These are the *entry*, which is in front of the service, and
+the proxies at which faults may be injected.
+
+A *task* is the cluster's record of the search. A *run* is one attempt by a node to do its part. A node's *slot*
+summarizes its attempts, and is *unsettled* if a run is in progress or is still to come.
 """
 
 from __future__ import annotations
@@ -32,9 +35,9 @@ def _proxy_names(exploration: Exploration) -> set[str]:
 
 
 def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Return the named nodes that run one of the search's proxies.
+    """Return those of the nodes in `names` that host one of the search's proxies.
 
-    A sequential search applies each set of faults to all requests, and does not use the entry.
+    The entry does not count in a *sequential* search, which applies each set of faults to all requests.
     """
     needed_proxies = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
     return tuple(name for name in names if not needed_proxies.isdisjoint(nodes[name].proxies))
@@ -43,7 +46,7 @@ def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], explora
 def check_proxies_exist(
     nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration
 ) -> list[CommandResult]:
-    """Return a refusal if the search needs a proxy that none of the named nodes runs, and otherwise an empty list."""
+    """Return a list with one refusal if none of the nodes in `names` hosts a required proxy, or else an empty list."""
     available_proxies = {proxy for name in names for proxy in nodes[name].proxies}
     missing_proxies = sorted(_proxy_names(exploration) - available_proxies)
     if not missing_proxies:
@@ -65,10 +68,11 @@ def absent_proxies(exploration: Exploration, runs: Iterable[Run]) -> tuple[str, 
 
 
 def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
-    """Return whether the leader may now assign trials (requests with chosen faults) to the nodes.
+    """Return whether the cluster's leader may now assign trials (requests with chosen faults) to the nodes.
 
-    The proxies of a missing node would appear to be unused. The search therefore waits briefly for a node that is about
-    to start, and longer for a lost node whose proxies no other node runs.
+    If trials began while a node was missing, the search would wrongly conclude that no request uses that node's
+    proxies. The search therefore waits briefly for a node that is about to start. It waits longer for a lost node if no
+    other node hosts the same proxies.
     """
     if (
         task.orchestration.explore is None
@@ -84,16 +88,20 @@ def may_assign_trials(task: Task, runs: Sequence[Run], now_ms: int) -> bool:
 
 
 def entry_is_gone(state: ClusterState, progress: Progress, now_ms: int) -> bool:
-    """Return whether all nodes that run the entry proxy have dropped out, and none has returned in time."""
+    """Return whether all nodes that host the entry proxy have left the search, and none has returned in time."""
     task = progress.task
     assert task.orchestration.explore is not None
     entry = task.orchestration.explore.entry
     entry_nodes = [name for name in task.targets if name in state.nodes and entry in state.nodes[name].proxies]
+    # The search is the task's only step, so its index is 0.
     unsettled_slots = {name: slot for name in entry_nodes if (slot := progress.state(0, name)) in UNSETTLED_STATES}
+    # An entry node is still available if its run is in progress (`OPEN`), or if it accepts new runs.
     if any(slot is SlotState.OPEN or state.nodes[name].schedulable for name, slot in unsettled_slots.items()):
         return False
     if not unsettled_slots:
         return True
     run_ends_ms = (run.ended_ms for run in progress.runs if run.node in unsettled_slots)
+    # Wait from the latest of these events: the task started, the task began to wait for a healthy service, the current
+    # leader took over (`leader_ms`), or a run ended.
     waiting_since_ms = max(task.started_ms, task.awaiting_health_since_ms, state.leader_ms, *run_ends_ms)
     return now_ms - waiting_since_ms >= _RECOVERY_TIMEOUT_MS

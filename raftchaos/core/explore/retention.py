@@ -1,15 +1,12 @@
-"""Limits how much of a search's findings the replicated state stores, and how often they are written.
+"""Limits the size of an exploration's findings in the replicated state, and how often they are written there.
 
-An *exploration* is a search for *weak spots*: minimal sets of faults that break a service. While the search runs,
-`is_write_due` decides when its findings go into the replicated log. Changes that the next leader must know are written
-promptly, and other changes are written at a limited byte rate.
+An *exploration* is a search for *weak spots*: minimal sets of faults that break a service. Its *candidates* are the
+faults that it may inject. A *task* is the cluster's record of the exploration.
 
-When the summary of a finished task is too large, `without_parameters` and `truncate_findings` shrink it, down to the
-totals and the first weak spots.
+While the exploration runs, `is_write_due` decides when its findings are written. A change is written promptly if a new
+leader of the cluster would need it to continue safely. Other changes are written at a limited byte rate.
 
-*Candidates* are the faults that the search may inject. In the findings, `cells` are the results of the fault sets,
-`reach` says which proxies the search's header arrives at, `strains` are the faults that multiply retries or concurrent
-requests, and `turn` is the fault that currently affects all requests.
+When the summary of a finished task is too large, `without_parameters` and `truncate_findings` shrink it.
 """
 
 from __future__ import annotations
@@ -24,19 +21,23 @@ from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import pack
 
 MIN_WRITE_INTERVAL_SECONDS: Final = 1.0
-_ROUTINE_BYTES_PER_SECOND: Final = 8 * 1024  # This limits the writes that only update counts.
+_ROUTINE_BYTES_PER_SECOND: Final = 8 * 1024  # The rate limit for writes that only update counts.
 
 
 def without_parameters(exploration: Exploration) -> Exploration:
-    """Return the exploration with its candidates reduced to their names and types."""
+    """Return a copy of the exploration in which the candidates have no parameters."""
     return replace(
         exploration, candidates=tuple(replace(candidate, parameters={}) for candidate in exploration.candidates)
     )
 
 
 def truncate_findings(exploration: Exploration, findings: Findings, count: int) -> tuple[Exploration, Findings]:
-    """Keep only the totals, the first `count` weak spots and the candidates in them. Candidates are renumbered."""
+    """Return copies that keep only the totals, the first `count` weak spots, and the candidates that these refer to.
+
+    A set of faults is a tuple of indexes into the candidates, so the remaining sets are renumbered.
+    """
     spots = findings.weak_spots[:count]
+    # The `arms` of a weak spot are the sets that were compared to confirm it.
     sets = (faults for spot in spots for faults in (spot.faults, *(arm.faults for arm in spot.arms)))
     # An exploration must have at least one candidate.
     kept_indexes = sorted({index for faults in sets for index in faults}) or [0]
@@ -53,6 +54,9 @@ def truncate_findings(exploration: Exploration, findings: Findings, count: int) 
         for spot in spots
     )
     candidates = tuple(exploration.candidates[index] for index in kept_indexes)
+    # Drop the weak spots that the user has accepted (`known`), the result of each set (`cells`), the traffic at each
+    # proxy (`reach`), the extra load that faults cause (`strains`), and the fault that is affecting all requests
+    # (`turn`).
     return (
         replace(exploration, candidates=candidates, known=(), error_texts=()),
         replace(findings, weak_spots=spots, cells=(), reach=(), strains=(), turn=None),
@@ -60,7 +64,7 @@ def truncate_findings(exploration: Exploration, findings: Findings, count: int) 
 
 
 def is_write_due(task: Task, findings: Findings, age_seconds: float) -> bool:
-    """Return whether `findings` should replace the task's findings, which were written `age_seconds` ago."""
+    """Return whether `findings` should now replace the stored findings, which were written `age_seconds` ago."""
     stored = task.exploration_progress.findings
     if findings == stored or age_seconds < MIN_WRITE_INTERVAL_SECONDS:
         return False
@@ -73,6 +77,11 @@ def is_write_due(task: Task, findings: Findings, age_seconds: float) -> bool:
 
 
 def _critical_state(findings: Findings) -> object:
-    """Return what the next leader must know to avoid repeating harmful faults or failing too many requests."""
+    """Return the part of the findings that a new leader needs to continue safely.
+
+    Without it, the leader might repeat harmful faults or cause too many requests to fail. `failed` counts the requests
+    that failed under faults, `turn` is the fault that is affecting all requests, and `ending` is the reason why the
+    exploration ended.
+    """
     suspected = [cell.faults for cell in findings.cells if cell.state is FaultSetState.SUSPECTED]
     return findings.failed, len(findings.weak_spots), suspected, findings.turn, findings.ending

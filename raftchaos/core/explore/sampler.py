@@ -1,12 +1,15 @@
-"""Chooses the faults of an endpoint's next coverage trial.
+"""Chooses the faults for the next coverage trial at one endpoint of a service.
 
 A *trial* is one request with a chosen set of faults, and a *coverage trial* examines many subsets of those faults at
-once. A set of faults is *open* while it needs more trials, and *screened* once it has had enough to be an unlikely
-*weak spot* (a minimal set that breaks the service). A *global fault* affects all requests while it is active.
+once. A *control* is a trial with no faults of its own, and the *baseline* is what the controls measure. A *global
+fault* affects all requests while it is active.
+
+A *weak spot* is a minimal set of faults that breaks the service. A set of faults is *open* while it needs more trials.
+It is *screened* once it has had enough trials to make it unlikely that it is a weak spot.
 
 The sampler takes the least examined open set from a priority queue, and then greedily adds the faults that cover the
 most open pairs, as in the construction of a covering array. One successful request is then evidence for many sets. The
-sampler stops adding faults before the trial becomes likely to fail or to be late.
+sampler stops adding faults before the trial becomes likely to fail or to exceed the latency limit (`late_ms`).
 """
 
 from __future__ import annotations
@@ -25,11 +28,11 @@ from raftchaos.core.explore.rng import SeededRandom
 from raftchaos.model.explore.findings import FaultSet
 
 _MAX_FAILURE_RISK: Final = 0.3
-"""The highest acceptable probability that a trial fails, estimated from the evidence on its faults and pairs."""
+"""The highest acceptable probability that a trial fails, estimated from the evidence for each fault and pair in it."""
 _MAX_LATENCY_SHARE: Final = 0.8
 """The share of the latency limit that a trial is allowed to use, estimated from the delay of each fault."""
 _NEGLIGIBLE_LATENCY_SHARE: Final = 0.02
-"""A fault that adds at most this share of the latency limit fits into a trial as long as any time remains."""
+"""A fault that adds at most this share of the latency limit may join any trial that has latency budget left."""
 _MAX_THROTTLED_SETS: Final = 40
 """The sampler stops searching the queue once it has skipped this many sets for having too many trials in flight."""
 _MAX_UNUSED_SETS: Final = 32
@@ -39,17 +42,21 @@ _MEASUREMENT_INTERVAL: Final = 8
 """One in this many trials measures the latency of a single fault, as long as some fault lacks measurements."""
 _MIN_FAILURES_TO_ISOLATE: Final = 3
 _FAILURE_RATE_MARGIN: Final = 0.1
-"""A set is no longer combined with other faults if its failure rate exceeds twice the baseline's by this much."""
+"""A set is no longer combined with other faults if its failure rate is above 2 * the baseline rate + this margin."""
 _TIE_BREAKER_BITS: Final = 20
 _RANK_TOLERANCE: Final = 0.1
-"""The relative and absolute amount by which a queued rank may be outdated before the set is queued again."""
+"""The relative and absolute amount by which a set's rank may grow before its queue entry has to be replaced."""
 
 _QueueEntry = tuple[float, int, FaultSet]
 """A set's rank (the lowest is sampled first), a tie breaker that prefers small sets, and the set."""
 
 
 class FaultSampler:
-    """The open sets of one endpoint, in one priority queue for each global fault and one for no global fault."""
+    """Samples the open sets of one endpoint.
+
+    There is one priority queue for the sets that include each global fault, and one for the sets without a global
+    fault. In all methods, `global_fault` selects the queue, and None stands for no global fault.
+    """
 
     def __init__(self, endpoint: EndpointState, rng: SeededRandom) -> None:
         self.endpoint = endpoint
@@ -57,11 +64,13 @@ class FaultSampler:
         self._sets_version = -1
         self._queues: dict[int | None, list[_QueueEntry]] = {}
         self._suspects = FaultSetIndex()
-        self._blocked: list[_QueueEntry] = []  # These contain a suspected set.
-        self._throttled: list[_QueueEntry] = []  # These have too many trials in flight.
+        # These sets are deferred because they contain a suspected weak spot.
+        self._blocked: list[_QueueEntry] = []
+        # These sets are deferred because too many of their trials are in flight.
+        self._throttled: list[_QueueEntry] = []
         self._sample_count = 0
         self.unused_sets: deque[FaultSet] = deque(maxlen=_MAX_UNUSED_SETS)
-        """The sets of trials that came back unused, which are issued again first."""
+        """The fault sets of trials that were issued but never given to a request. They are issued again first."""
 
     def prepare(self, suspects: set[FaultSet]) -> None:
         """Update the queues before a batch of trials. Sets that contain a suspected weak spot are not sampled."""
@@ -92,10 +101,10 @@ class FaultSampler:
         return self._rank(faults, evidence), tie_breaker, faults
 
     def _rank(self, faults: FaultSet, evidence: SetEvidence, extra_trials: int = 0) -> float:
-        """Return how well a set has been examined, discounted if it is a likely weak spot.
+        """Return a set's rank: its number of trials, scaled down if the set is a likely weak spot.
 
-        The likeliest weak spots are sets that break a fallback, and sets whose combined delay approaches the latency
-        limit.
+        Two kinds of sets are likely weak spots: those with a fault at a fallback (a proxy that requests reach only when
+        another one fails), and those whose combined delay approaches the latency limit.
         """
         endpoint = self.endpoint
         trial_count = evidence.weighted_trial_count + extra_trials
@@ -103,6 +112,7 @@ class FaultSampler:
             return trial_count
         expected_ms = endpoint.baseline.median_ms + sum(endpoint.extra_ms.get(fault, 0.0) for fault in faults)
         is_slow = expected_ms > _MAX_LATENCY_SHARE * (endpoint.space.exploration.late_ms or inf)
+        # `leads_to((), fault)` is true if requests without any fault reach the proxy of `fault`.
         if is_slow or not all(endpoint.call_graph.leads_to((), fault) for fault in faults):
             return trial_count / _LIKELY_WEAK_SPOT_BOOST
         return trial_count
@@ -134,9 +144,10 @@ class FaultSampler:
         return rank
 
     def is_screened(self, global_fault: int | None) -> bool:
-        """Return whether all sets under this global fault have had enough trials to make a weak spot unlikely."""
+        """Return whether all open sets under this global fault are screened."""
         endpoint = self.endpoint
         return not any(
+            # `touched_count` is the number of the set's trials that reached all of its proxies.
             evidence.touched_count < SCREENING_TRIALS
             and endpoint.space.global_fault_in(faults) == global_fault
             and endpoint.is_open(faults, evidence)
@@ -146,7 +157,8 @@ class FaultSampler:
     def sample(self, global_fault: int | None, control_interval: int) -> FaultSet:
         """Return the faults of the next trial, including the active global fault.
 
-        On average, one trial in `control_interval` gets no other fault.
+        On average, one in every `control_interval` trials is a control, which gets only the global fault, if there is
+        one.
         """
         endpoint = self.endpoint
         control = () if global_fault is None else (global_fault,)
@@ -188,7 +200,10 @@ class FaultSampler:
         )
 
     def _unmeasured_set(self, global_fault: int | None) -> FaultSet:
-        """Return a fault that lacks latency samples, with the faults that lead to its proxy, or the empty set."""
+        """Return a set that measures the latency of a fault with too few samples, or the empty set if there is none.
+
+        The set consists of that fault and of any other faults that a request needs to reach that fault's proxy.
+        """
         endpoint = self.endpoint
         sets = (
             with_fault(routes[0], fault)
@@ -205,7 +220,7 @@ class FaultSampler:
         return faults if self._is_allowed(faults) and self._has_capacity(faults) else ()
 
     def _next_open_set(self, global_fault: int | None) -> FaultSet:
-        """Return the least examined open set that may have a trial now, or the empty set."""
+        """Return the least examined open set that is eligible for a trial now, or the empty set."""
         queue = self._queues.get(global_fault, [])
         while queue and len(self._throttled) < _MAX_THROTTLED_SETS:
             entry = heappop(queue)
@@ -226,9 +241,10 @@ class FaultSampler:
         return ()
 
     def _fill(self, faults: FaultSet) -> FaultSet:
-        """Extend a set greedily by the faults that cover the most open pairs, within the risk and latency budgets."""
+        """Greedily add to a set the faults that cover the most open pairs, within the risk and latency budgets."""
         endpoint = self.endpoint
         space = endpoint.space
+        # `at_once` is the maximum number of faults in a weak spot.
         if space.exploration.at_once == 1:
             return faults
         extra_ms = endpoint.extra_ms
@@ -269,7 +285,10 @@ class FaultSampler:
         return faults
 
     def _is_combinable(self, evidence: SetEvidence) -> bool:
-        """Return whether a set may share a trial: it does not fail often, and none of its faults masks another."""
+        """Return whether a set can be combined with other faults in a trial.
+
+        It can if it has capacity for another trial, does not fail often, and none of its faults masks another.
+        """
         if evidence.streak >= SCREENING_TRIALS:
             return evidence.has_capacity
         tolerated_failure_rate = _FAILURE_RATE_MARGIN + 2 * self.endpoint.baseline.failure_rate
@@ -277,20 +296,23 @@ class FaultSampler:
             evidence.failed >= _MIN_FAILURES_TO_ISOLATE
             and evidence.failed > evidence.touched_count * tolerated_failure_rate
         )
-        # A set is masked if few of its trials reach all of its proxies.
+        # One fault masks another if it keeps requests from the other's proxy. Few trials then reach all proxies of the
+        # set.
         is_masked = evidence.issued_count >= 4 + 8 * evidence.touched_count
         return evidence.has_capacity and not fails_often and not is_masked
 
     def _rescore(self, scores: dict[int, tuple[float, float]], added_fault: int) -> dict[int, tuple[float, float]]:
         """Return the gain and risk of each fault that remains eligible once `added_fault` is in the trial."""
         evidence_by_set = self.endpoint.evidence
-        proxy_of = self.endpoint.space.proxy_by_fault
+        proxy_by_fault = self.endpoint.space.proxy_by_fault
         new_scores = {}
         for fault, (gain, risk) in scores.items():
             pair = (fault, added_fault) if fault < added_fault else (added_fault, fault)
             evidence = evidence_by_set.get(pair)
+            # A pair adds no gain or risk if it is not being examined, or if its test has already shown it to be
+            # harmless.
             if evidence is None or evidence.is_significant:
-                if proxy_of[fault] != proxy_of[added_fault]:
+                if proxy_by_fault[fault] != proxy_by_fault[added_fault]:
                     new_scores[fault] = gain, risk
             elif self._is_combinable(evidence):
                 new_scores[fault] = gain + 1 / (1 + evidence.weighted_trial_count), risk + _failure_risk(pair, evidence)

@@ -1,12 +1,14 @@
 """Schedules the search for weak spots across the endpoints of a service.
 
 A *weak spot* is a minimal set of faults that breaks the service. The search looks for such sets with *trials*, which
-are requests with chosen faults. A suspected set gets *diagnostic trials* and then a statistical *paired test*.
+are requests with chosen faults. A suspected set is first tried alone in *diagnostic trials*, and is then confirmed by a
+statistical *paired test*. A set *holds* once another statistical test, its *hold test*, has proven it harmless. A
+*global fault* affects all requests while it is active.
 
-The scheduler tracks which endpoints still have work, divides the *participants* (the requests that may get faults)
-among them by weight, and decides which endpoints have enough traffic to be worth waiting for. An *endpoint* is a method
-and a path pattern, and a *family* is a group of similar endpoints that are searched as one. A set of faults *holds*
-once a *hold test* has proven it harmless. A *global fault* affects all requests while it is active.
+An *endpoint* is an HTTP method and a path pattern, and a *family* is a group of similar endpoints that are searched as
+one. *Participants* are the requests that are selected for trials. The scheduler tracks which endpoints still have work,
+divides the participants among the endpoints by weight, and decides which endpoints have enough traffic to be worth
+waiting for.
 """
 
 from __future__ import annotations
@@ -30,23 +32,33 @@ _MIN_FAMILY_SIZE: Final = 12
 _MAX_FAMILY_RATE_RATIO: Final = 5
 """An endpoint is not merged into a family if it is more than this many times as busy as the median member.
 
-This keeps an index page apart from the product pages next to it, for example.
+For example, a busy index page is not merged with the product pages that share its path prefix.
 """
 _RARE_PARTICIPANTS_PER_SECOND: Final = 0.5
-"""The search does not wait for the hold tests of an endpoint below this rate, if other endpoints are much busier."""
+"""An endpoint with fewer participants per second than this is *rare* if another endpoint is much busier.
 
-# These weights divide the participants. Finding weak spots has priority over proving that sets hold.
-_IDLE_WEIGHT: Final = 0.02  # An endpoint without work may still reach a new proxy, or recover.
+The search may end without waiting for the hold tests of a rare endpoint.
+"""
+
+# An endpoint gets participants in proportion to its weight. Finding weak spots has priority over proving that sets
+# hold.
+_IDLE_WEIGHT: Final = 0.02
+"""The weight of an endpoint without work. It is not 0, because the endpoint may still reach a new proxy, or recover."""
 _BASE_WEIGHT: Final = 1.0
+"""The initial weight of an endpoint that has work."""
 _BASELINE_WEIGHT: Final = 5.0
+"""The weight of an endpoint whose behavior without faults (its *baseline*) is still being measured."""
 _PAIRED_TEST_WEIGHT: Final = 10
+"""The weight that is added for each paired test in progress."""
 _UNEXAMINED_WEIGHT: Final = 20
+"""The weight that is added if a set has had no trials. It decreases as the least examined set gets trials."""
 
 
 class EndpointScheduler:
     """The known endpoints and their shares of the participants.
 
-    Work is specific to the active global fault. In all methods, a `global_fault` of None means that none is active.
+    The work that an endpoint can do depends on which global fault is active. In all methods, a `global_fault` of None
+    means that none is active.
     """
 
     def __init__(
@@ -58,14 +70,14 @@ class EndpointScheduler:
         self.endpoints = {endpoint.name: endpoint for endpoint in endpoints}
         self.samplers = {name: FaultSampler(endpoint, rng) for name, endpoint in self.endpoints.items()}
         self.shares: dict[str, float] = {}
-        """The share of requests that take part, for each endpoint that gets trials."""
+        """For each endpoint that gets trials, the share of its requests that become participants."""
 
     def find_or_add(self, now_ms: float, name: str) -> EndpointState | None:
         """Return the state of an endpoint or of its family, and create the state if there is none.
 
-        When the table is full, endpoints without fault sets that differ in only one word are merged into a family.
-        Failing that, the new endpoint replaces the least busy one without fault sets. If every known endpoint has fault
-        sets, the result is None.
+        If the limit on known endpoints is reached, the method makes room by replacing endpoints whose search has not
+        begun, that is, which have no fault sets yet. It merges such endpoints into a family if enough of them match one
+        wildcard pattern. Otherwise, it drops the least busy one. The result is None if no endpoint can be replaced.
         """
         if name in self.endpoints:
             return self.endpoints[name]
@@ -106,9 +118,11 @@ class EndpointScheduler:
             weights = {name: self._weight(endpoint, global_fault) for name, endpoint in self.endpoints.items()}
         else:
             weights = {name: _BASE_WEIGHT if name == focus_endpoint else _IDLE_WEIGHT for name in self.endpoints}
+        # `customers_share` is the maximum share of all requests that become participants.
         weighted_shares = allocate_shares(rates, weights, self._space.exploration.customers_share)
         even_shares = allocate_shares(rates, dict.fromkeys(rates, 1.0), self._space.exploration.customers_share)
         for name, endpoint in self.endpoints.items():
+            # The share is capped if trials could open a circuit breaker in the service.
             max_share = endpoint.breaker.max_share
             weighted_shares[name] = min(weighted_shares[name], max_share)
             endpoint.participant_rate = rates[name] * min(max(weighted_shares[name], even_shares[name]), max_share)
@@ -149,7 +163,7 @@ class EndpointScheduler:
     def has_pending_work(self, global_fault: int | None, *, include_hold_tests: bool = True) -> bool:
         """Return whether any endpoint has work under this global fault, ignoring endpoints with too little traffic.
 
-        Without `include_hold_tests`, only the work of finding weak spots counts.
+        If `include_hold_tests` is false, only the work of finding weak spots counts.
         """
         rare_rate = min(_RARE_PARTICIPANTS_PER_SECOND, self.max_participant_rate / 4)
         return any(

@@ -1,13 +1,14 @@
 """The sequential search for weak spots, for services that do not propagate a request header.
 
-A *weak spot* is a minimal set of faults that breaks a service. A *run* is one step of a task on one node.
+A *weak spot* is a minimal set of faults that breaks a service. The search is a *task* (an experiment that the cluster
+has accepted) with several *steps*. A *run* is one step on one node. *Probes* are the task's health checks.
 
-Without a header, faults cannot be limited to single requests. Each set of faults is therefore a step that affects all
-requests, and the task's probes decide whether the service survived that step. The search's state is derived from the
-task's runs, so any leader can continue the search.
+The normal search uses a header to limit faults to single requests. Without that header, faults affect all requests.
+Each set of faults therefore gets its own step, and the probes decide whether the service survived that step. The
+search's state is derived from the task's runs, so a new leader of the cluster can continue the search.
 
-A set is `HELD` if the service survived it, `BROKEN` if not, `NEVER_TOGETHER` if no traffic met all of its faults, and
-`OPEN` until its step has been evaluated.
+A set is `OPEN` until its step has been evaluated. It is then `HELD` if the service survived it, `BROKEN` if the service
+did not, `NEVER_TOGETHER` if some of its faults affected no traffic, and `UNDECIDED` if the step allows no conclusion.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ def set_states(progress: Progress) -> Iterator[tuple[int, FaultSet, FaultSetStat
     for index, step in enumerate(progress.task.orchestration.steps):
         faults = step.fault_set
         subset_states = [state_by_set.get(subset) for subset in combinations(faults, len(faults) - 1)]
-        # If no request met all faults of any subset, no request can meet all faults of this set.
+        # If no request encountered all faults of a subset, none can encounter all faults of this set. The set is
+        # skipped only if that applies to every subset.
         if all(state is FaultSetState.NEVER_TOGETHER for state in subset_states):
             state_by_set[faults] = FaultSetState.NEVER_TOGETHER
         elif all(state in (*_HARMLESS, FaultSetState.OPEN) for state in subset_states):
@@ -78,13 +80,14 @@ def _state_of_step(progress: Progress, index: int, runs: list[Run]) -> FaultSetS
         return all(effect_count(counted_runs, fault_index) > 0 for fault_index in range(len(faults)))
 
     if any(run.survival is Survival.BROKE for run in runs):
-        # A lost node does not report the effects of its faults.
+        # A lost node does not report the effects of its faults, although they were active (`active_ms` is set).
         effects_unknown = any(run.active_ms and not run.effects for run in runs)
         return FaultSetState.BROKEN if effects_unknown or all_had_effect(runs) else FaultSetState.UNDECIDED
-    fell_short = any(
+    # A fault falls short if it was weaker than requested.
+    any_fault_fell_short = any(
         shortfall(fault.type, effect) for run in runs for fault, effect in zip(faults, run.effects, strict=False)
     )
-    if fell_short or all(
+    if any_fault_fell_short or all(
         run.status is not RunStatus.SUCCEEDED or run.reason == run_reasons.EXPLORATION_ENDED for run in runs
     ):
         return FaultSetState.UNDECIDED
@@ -95,6 +98,7 @@ def _state_of_step(progress: Progress, index: int, runs: list[Run]) -> FaultSetS
 
 
 def _was_lost(run: Run) -> bool:
+    """Return whether a run was interrupted unexpectedly, rather than by a pause or because it broke the service."""
     return run.status is RunStatus.INTERRUPTED and run.reason not in (
         run_reasons.PAUSED,
         run_reasons.STAGE_BROKE_SERVICE,
@@ -104,15 +108,16 @@ def _was_lost(run: Run) -> bool:
 def record_evaluated_set(
     task: Task, runs: Sequence[Run], command: RecordStepEvaluation
 ) -> tuple[Task, RecordStepEvaluation]:
-    """Return the task with the counts of an evaluated set, and the evaluation to apply.
+    """Record the probe counts of an evaluated step. Return the updated task, and the evaluation to apply.
 
-    A set is run a second time if one of its runs was lost, or if the service broke and something other than the faults
-    may be the cause. The first evaluation is then replaced by an unclear one.
+    A step is repeated once if one of its runs was lost, or if the service broke and something other than the faults may
+    be the cause. In that case, the returned evaluation has the result `Survival.UNCLEAR`.
     """
     counts = dict(task.exploration_progress.step_counts)
     is_confounded = any(map(_was_lost, runs)) or (command.survival is Survival.UNCLEAR and command.needs_recovery)
     is_first_attempt = command.step not in counts and not task.exploration_progress.end_reason
     should_repeat = is_first_attempt and is_confounded and command.survival is not Survival.BROKE
+    # Keep the counts of the worst-affected probe. `bad` is its number of failed requests, and `asked` its total.
     counts[command.step] = max(
         command.probe_counts,
         key=lambda probe_counts: (probe_counts.bad, probe_counts.asked),
@@ -129,9 +134,10 @@ def record_evaluated_set(
 
 
 def findings_of(progress: Progress) -> Findings:
-    """Return the findings of the sets that have finished. They depend only on the runs, not on the current time.
+    """Return the findings for the sets that have finished. They depend only on the runs, not on the current time.
 
-    In the counts of a step, `asked` is the number of requests and `bad` the number of failed requests.
+    In the counts of a step, `asked` is the number of requests and `bad` the number of failed requests. In the result,
+    `cells` holds the state of each single fault and pair, and `participants` is the number of requests that took part.
     """
     task = progress.task
     sets = list(set_states(progress))
@@ -142,8 +148,8 @@ def findings_of(progress: Progress) -> Findings:
     def seconds_since_start(at_ms: int) -> float:
         return max(at_ms - task.started_ms, 0) / 1000
 
-    def arms(faults: FaultSet) -> Iterator[ArmResult]:
-        """Yield the request counts of a set, and of each nonempty subset that lacks one of its faults."""
+    def arm_results(faults: FaultSet) -> Iterator[ArmResult]:
+        """Yield the request counts of a set, and of each nonempty subset that has one fault less."""
         for subset in (faults, *filter(None, combinations(faults, len(faults) - 1))):
             subset_counts = counts_by_set[subset]
             yield ArmResult(subset, subset_counts.asked, subset_counts.bad, 0, 0.0)
@@ -162,7 +168,7 @@ def findings_of(progress: Progress) -> Findings:
         participants=requests,
         failed=sum(step_counts.bad for step_counts in counts.values()),
         weak_spots=tuple(
-            WeakSpot(faults, (), tuple(arms(faults)), seconds_since_start(progress.step_ended_ms(index)))
+            WeakSpot(faults, (), tuple(arm_results(faults)), seconds_since_start(progress.step_ended_ms(index)))
             for index, faults, state in sets
             if state is FaultSetState.BROKEN
         ),

@@ -1,13 +1,17 @@
-"""Summarizes the state of a search for weak spots for its users.
+"""Summarizes the state of a search for weak spots, for display to users.
 
-A *weak spot* is a minimal set of faults that breaks a service, and a *global fault* affects all requests while it is
-active. The search marks single requests (*trials*) with a token in a header, which names the faults to inject. *Control
-trials* get no faults, and *non-participants* get no token. A set of faults *holds* if it is proven harmless, and is
-*open* while it needs more trials.
+A *weak spot* is a minimal set of faults that breaks a service. Faults are injected by proxies. The search marks single
+requests (*trials*) with a *token* that names the faults to inject, and the service propagates the token in a header. A
+*global fault* needs no token, and affects all requests while it is active.
 
-The summary has three parts. A *cell* is the result of one fault or one pair of faults. The *reach* says, for each
-proxy, whether the header with the trial token arrives there. A *load amplification*, or *strain*, is a fault that
-multiplies retries or concurrent requests.
+*Controls* are trials without faults, and an endpoint's *baseline* is what its controls measure. *Non-participants* are
+requests without a token. A set of faults *holds* if it is proven harmless, and is *open* while it needs more trials.
+
+The summary has three parts:
+
+- The *cells*. Each is the result for one fault or one pair of faults.
+- The *reach*, which says for each proxy whether the header arrives there.
+- The *load amplifications*, which are the faults that multiply retries or concurrent requests.
 """
 
 from __future__ import annotations
@@ -48,24 +52,29 @@ _STATE_PRECEDENCE: Final = (
 )
 """If a set has different states at different endpoints, its cell shows the one that comes last here."""
 
-# A proxy is reported to lose the header if it gets more unexplained requests than these tolerances allow.
+# The header counts as sometimes lost on the way to a proxy if the proxy gets too many requests without a token. These
+# constants are the tolerances of that check.
 _LOSS_STANDARD_DEVIATIONS: Final = 3
 _LOSS_TOLERANCE_REQUESTS: Final = 5
 _LOSS_TOLERANCE_SHARE: Final = 0.1
 
-_MIN_STRAIN_SAMPLES: Final = 2
-_MIN_STRAIN_DELAY_MS: Final = 20
+# The thresholds for reporting a load amplification.
+_MIN_AMPLIFICATION_SAMPLES: Final = 2
+_MIN_AMPLIFICATION_DELAY_MS: Final = 20
 _MIN_RETRY_FACTOR: Final = 1.5
 _MIN_CONCURRENCY_FACTOR: Final = 2
 
+# The limits for listing the endpoints that were not searched.
 _MIN_REQUESTS_TO_LIST: Final = 3
 _MAX_LISTED_ENDPOINTS: Final = 4
 
 # These are the assumptions behind the estimate of the remaining time.
 _TYPICAL_FAULTS_PER_TRIAL: Final = 4
 _USEFUL_SHARE_OF_SETS: Final = 0.6
+"""The share of a trial's single faults and pairs that still need evidence."""
 _TRIAL_OVERHEAD: Final = 1.2
 _SMOOTHING_TRIALS: Final = 4
+"""The number added to both counts in the ratio of issued trials to useful trials, to keep small samples stable."""
 
 
 def header_reach(
@@ -92,17 +101,18 @@ def _loses_header(proxy: str, totals: ProxyTotals, endpoints: Sequence[EndpointS
     if not totals.with_altered_token and any(
         endpoint.breaker.is_confirmed and proxy not in endpoint.baseline.initial_reach for endpoint in endpoints
     ):
-        # An open circuit breaker sent non-participants to this fallback proxy. The trials of that period were
-        # discarded, so the baseline cannot account for those requests.
+        # A circuit breaker in the service opened and sent non-participants to this proxy, which is a fallback that
+        # requests did not reach at first. The trials of that period were discarded, so the baseline cannot account for
+        # those requests.
         return False
-    expected = variance = 0.0
+    expected_without_token = variance = 0.0
     for baseline in (endpoint.baseline for endpoint in endpoints):
         controls = max(1, baseline.controls)
         calls = baseline.calls.get(proxy, 0)
         share_not_reaching = 1 - baseline.controls_reaching.get(proxy, 0) / controls
-        expected += baseline.non_participants * calls / controls
+        expected_without_token += baseline.non_participants * calls / controls
         variance += (baseline.non_participants / controls) ** 2 * (calls * share_not_reaching + 1)
-    unexplained = totals.requests - totals.with_token - expected
+    unexplained = totals.requests - totals.with_token - expected_without_token
     lower_bound = unexplained - _LOSS_STANDARD_DEVIATIONS * sqrt(variance)
     return (
         max(lower_bound, totals.with_altered_token) > _LOSS_TOLERANCE_REQUESTS + _LOSS_TOLERANCE_SHARE * totals.requests
@@ -120,18 +130,20 @@ def build_fault_set_results(
     """Yield the cell of each fault and pair that needs a result.
 
     Args:
-        space: The search space.
+        space: The candidate faults, and the results that apply to all endpoints.
         endpoints: All known endpoints.
         spots: The confirmed weak spots.
-        counts_by_suspected_set: The sets under test, each with its numbers of requests and failures.
+        counts_by_suspected_set: The suspected weak spots, each with its numbers of requests and failures.
         propagation_by_proxy: How the header propagates to each proxy. Empty if that is not known yet.
         has_ended: Whether the search is complete, so that no set is open any longer.
     """
+    # `at_once` is the maximum number of faults in a weak spot.
     max_size = min(2, space.exploration.at_once)
     evidence_by_set: dict[FaultSet, list[tuple[EndpointState, SetEvidence]]] = {}
     for endpoint in endpoints:
         for faults, evidence in _evidence_up_to(endpoint, max_size):
             evidence_by_set.setdefault(faults, []).append((endpoint, evidence))
+    # A weak spot's first *arm* holds the counts of the requests that had all of its faults.
     arm_by_weak_spot = {spot.faults: spot.arms[0] for spot in spots}
     for faults in (cell.faults for cell in fault_sets_to_settle(space.exploration, Findings(weak_spots=tuple(spots)))):
         if faults in arm_by_weak_spot:
@@ -154,7 +166,10 @@ def build_fault_set_results(
 
 
 def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[FaultSet, SetEvidence]]:
-    """Return an endpoint's sets of up to `max_size` faults, with empty evidence if it has had no faults yet."""
+    """Yield each set of up to `max_size` faults at an endpoint, with its evidence.
+
+    The evidence is empty while the endpoint's baseline is still being measured.
+    """
     if endpoint.baseline.controls < INITIAL_CONTROLS:
         small_sets = takewhile(lambda faults: len(faults) <= max_size, endpoint.call_graph.feasible_sets())
         return ((faults, SetEvidence()) for faults in small_sets)
@@ -162,12 +177,16 @@ def _evidence_up_to(endpoint: EndpointState, max_size: int) -> Iterator[tuple[Fa
 
 
 def _total_counts(results: Sequence[tuple[EndpointState, SetEvidence]]) -> tuple[int, int]:
-    """Return how many requests reached all of a set's faults and how many failed, summed over the endpoints."""
+    """Return how many requests reached all of a set's proxies, and how many of them failed, over all endpoints."""
     return sum(evidence.touched_count for _, evidence in results), sum(evidence.failed for _, evidence in results)
 
 
 def downgrade_if_ineffective(injection_counts: Mapping[int, tuple[int, int]], cell: FaultSetResult) -> FaultSetResult:
-    """Turn a held cell into an undecided one if some fault had an effect on at most half of its requests."""
+    """Turn a held cell into an undecided one if one of its faults affected at most half of the requests that had it.
+
+    `injection_counts` holds, for each fault, the number of effects and the number of completed requests. `cell.touched`
+    is the number of requests that reached all proxies of the cell's faults.
+    """
     counts = (injection_counts.get(fault, (0, 0)) for fault in cell.faults)
     if cell.state is FaultSetState.HELD and any(
         2 * effects <= completed_requests for effects, completed_requests in counts
@@ -181,7 +200,10 @@ def downgrade_if_ineffective(injection_counts: Mapping[int, tuple[int, int]], ce
 def _merge_endpoints(
     faults: FaultSet, results: list[tuple[EndpointState, SetEvidence]], has_ended: bool
 ) -> FaultSetResult:
-    """Combine a set's evidence at all endpoints. Unhealthy endpoints count only if there is no healthy one."""
+    """Combine a set's evidence from all endpoints into one cell.
+
+    An endpoint that often fails without faults is ignored, unless the set holds there or all endpoints are like that.
+    """
     relevant_results = [
         (endpoint, evidence) for endpoint, evidence in results if evidence.holds or not endpoint.baseline.is_unhealthy
     ]
@@ -201,7 +223,8 @@ def _merge_endpoints(
                 reason = endpoint.undecided_reason(evidence)
         cell_state = max(cell_state, state, key=_STATE_PRECEDENCE.index)
     if cell_state is FaultSetState.NEVER_TOGETHER and len(faults) == 1:
-        # The fault's proxy is in use, because requests without faults have reached it.
+        # `NEVER_TOGETHER` means that no request uses all of a set's proxies. That is wrong for a single fault here,
+        # because requests without faults have reached its proxy.
         return FaultSetResult(faults, FaultSetState.UNDECIDED, 0, 0, UndecidedReason.RARE)
     return FaultSetResult(
         faults,
@@ -232,41 +255,47 @@ def _unexamined_cell(
 
 
 def with_usage_count(space: SearchSpace, endpoints: Sequence[EndpointState], cell: FaultSetResult) -> FaultSetResult:
-    """Return a cell with the number of requests that reached its proxies, for a search that injects no faults."""
+    """Return an open cell updated with the number of requests that reached its proxies. Other cells are unchanged.
+
+    This function is for a search that only observes traffic and injects no faults.
+    """
     if cell.state is not FaultSetState.OPEN:
         return cell
     proxies = [space.proxy_by_fault[fault] for fault in cell.faults if fault not in space.global_faults]
+    # `touched_by(())` selects all trials in the history.
     count = sum(endpoint.history.count_reaching(endpoint.history.touched_by(()), proxies) for endpoint in endpoints)
     return FaultSetResult(cell.faults, FaultSetState.OPEN if count else FaultSetState.NEVER_TOGETHER, count, 0)
 
 
 def find_load_amplifications(space: SearchSpace, endpoints: Sequence[EndpointState]) -> Iterator[LoadAmplification]:
-    """Yield the faults that multiply the calls to their proxy or the concurrent requests, or cause long waits.
+    """Yield the faults that cause retries at their proxy, multiply the concurrent requests, or cause long waits.
 
     By Little's law, the number of concurrent requests grows in proportion to their duration.
     """
     weighted_baselines = [(endpoint.baseline, _request_count(endpoint)) for endpoint in endpoints]
     total_normal_ms = sum(weight * baseline.median_ms for baseline, weight in weighted_baselines)
+    # The `calls_*` variables count the calls to the proxy per request, without and with the fault. They are taken from
+    # the endpoint at which the fault multiplies the calls most.
     for fault, proxy in enumerate(space.proxy_by_fault):
-        calls_without = calls_with = 1.0  # These are taken from the endpoint with the highest ratio.
+        calls_without = calls_with = 1.0
         total_extra_ms = wait_ms = 0.0
         for baseline, weight in weighted_baselines:
             samples = baseline.solo_samples.get(fault, ())
             controls_reaching = baseline.controls_reaching.get(proxy, 0)
-            if len(samples) < _MIN_STRAIN_SAMPLES:
+            if len(samples) < _MIN_AMPLIFICATION_SAMPLES:
                 continue
             normal_calls = baseline.calls[proxy] / controls_reaching if controls_reaching else 1.0
             faulty_calls = median(calls for _, calls in samples)
             if faulty_calls / normal_calls > calls_with / calls_without or calls_with == calls_without:
                 calls_without = normal_calls
                 calls_with = max(normal_calls, faulty_calls)
-            # The lower quartile is robust on a busy machine, where any request may be slow, including the controls.
+            # Use the lower quartile, because on a busy machine any request may be slow regardless of the fault.
             delay_ms = sorted(added_ms for added_ms, _ in samples)[len(samples) // 4]
-            if delay_ms >= _MIN_STRAIN_DELAY_MS:
-                share = 1.0 if fault in space.global_faults else controls_reaching / baseline.controls
-                total_extra_ms += weight * share * baseline.extra_ms(fault)
-                if 2 * share * delay_ms >= baseline.median_ms:
-                    wait_ms = max(wait_ms, share * delay_ms)
+            if delay_ms >= _MIN_AMPLIFICATION_DELAY_MS:
+                affected_share = 1.0 if fault in space.global_faults else controls_reaching / baseline.controls
+                total_extra_ms += weight * affected_share * baseline.extra_ms(fault)
+                if 2 * affected_share * delay_ms >= baseline.median_ms:
+                    wait_ms = max(wait_ms, affected_share * delay_ms)
         concurrency_factor = 1 + total_extra_ms / total_normal_ms if total_normal_ms else 1.0
         amplification = LoadAmplification(
             fault, round(calls_without, 1), round(float(calls_with), 1), round(concurrency_factor, 1), round(wait_ms, 1)
@@ -277,12 +306,12 @@ def find_load_amplifications(space: SearchSpace, endpoints: Sequence[EndpointSta
 
 
 def _request_count(endpoint: EndpointState) -> int:
-    """Return the number of an endpoint's requests that had no faults of their own."""
+    """Return the number of an endpoint's requests that were assigned no faults."""
     return endpoint.baseline.non_participants + endpoint.baseline.controls
 
 
 def unsearched_endpoints(endpoints: Sequence[EndpointState]) -> tuple[str, ...]:
-    """Return the names of the busiest endpoints that get no faults, ignoring those with only stray requests."""
+    """Return the names of the busiest endpoints that get no faults, ignoring those with very few requests."""
     skipped_endpoints = [
         endpoint
         for endpoint in endpoints
@@ -293,7 +322,10 @@ def unsearched_endpoints(endpoints: Sequence[EndpointState]) -> tuple[str, ...]:
 
 
 def unsearched_share(endpoints: Sequence[EndpointState], requests: int, participants: int) -> float:
-    """Return the share of all requests that went to endpoints without a baseline, including unknown endpoints."""
+    """Return the share of all requests that went to endpoints without a baseline, including untracked endpoints.
+
+    `requests` is the number of all requests, and `participants` is the number of those that became trials.
+    """
     covered_requests = sum(
         endpoint.baseline.non_participants for endpoint in endpoints if endpoint.baseline.controls >= INITIAL_CONTROLS
     )
@@ -301,10 +333,10 @@ def unsearched_share(endpoints: Sequence[EndpointState], requests: int, particip
 
 
 def estimate_remaining_seconds(space: SearchSpace, endpoints: Sequence[EndpointState]) -> float | None:
-    """Estimate the time until all open sets are settled, or return None if that is unknown.
+    """Estimate the time until no set is open, or return None if that is unknown.
 
-    Endpoints are searched in parallel and global faults one after another, so the estimate adds up the time of the
-    slowest endpoint under each global fault.
+    Endpoints are searched in parallel, but only one global fault is active at a time. The estimate therefore takes the
+    slowest endpoint under each global fault, and adds up these times.
     """
     slowest_seconds: dict[int | None, float] = {}
     for endpoint in endpoints:
@@ -330,8 +362,8 @@ def estimate_remaining_seconds(space: SearchSpace, endpoints: Sequence[EndpointS
             min(_TYPICAL_FAULTS_PER_TRIAL, len(endpoint.call_graph.routes)) if space.exploration.at_once > 1 else 1
         )
         sets_per_trial = _USEFUL_SHARE_OF_SETS * (trial_size + comb(trial_size, 2))
-        for global_fault, counts in needed_trials.items():
-            total_trials = _TRIAL_OVERHEAD * max(*counts, sum(counts) / max(1.0, sets_per_trial))
+        for global_fault, trial_counts in needed_trials.items():
+            total_trials = _TRIAL_OVERHEAD * max(*trial_counts, sum(trial_counts) / max(1.0, sets_per_trial))
             seconds = total_trials / endpoint.participant_rate
             slowest_seconds[global_fault] = max(slowest_seconds.get(global_fault, 0.0), seconds)
     return float(round(sum(slowest_seconds.values()))) if slowest_seconds else None

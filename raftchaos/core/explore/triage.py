@@ -1,9 +1,13 @@
-"""Narrows failed trials down to the sets of faults that deserve a statistical test (a *paired test*).
+"""Narrows failed trials down to the sets of faults that probably caused the failures.
 
-A *trial* is one request with a chosen set of faults, and its `reached_faults` are the faults whose proxies the request
-reached. A failed trial usually had several faults. Triage ranks their subsets by posterior odds, and gives the
-likeliest cause a *diagnostic trial*, in which that subset is tried alone. A set that fails alone and has high odds is
-nominated for a paired test. Triage proves nothing by itself.
+A *trial* is one request with a chosen set of faults. Each fault is injected by a proxy, and `reached_faults` are the
+faults whose proxies the request reached. A *weak spot* is a minimal set of faults that breaks the service. A *global
+fault* affects all requests while it is active.
+
+A failed trial usually had several faults. Triage ranks their subsets by the posterior odds of being a weak spot, and
+tries the likeliest subset alone in a *diagnostic trial*. If requests fail with only that set and its odds are high, the
+set is *nominated* for a *paired test*. That statistical test confirms a weak spot by comparing the set with its
+subsets. Triage proves nothing by itself.
 """
 
 from __future__ import annotations
@@ -26,12 +30,13 @@ _MIN_ODDS_TO_DIAGNOSE: Final = 0.02
 _MIN_ODDS_TO_TEST: Final = 5.0
 _MAX_ODDS: Final = 1e4
 _ABANDONED_TEST_DISCOUNT: Final = 0.05
-"""The factor on a set's odds for each of its paired tests that was abandoned."""
+"""The factor by which a set's odds are multiplied for each of its paired tests that ended without a finding."""
 _PASSED_DIAGNOSTIC_DISCOUNT: Final = 0.3
-"""The factor on a set's odds for each diagnostic trial that did not reproduce the failure."""
+"""The factor by which a set's odds are multiplied for each diagnostic trial that did not reproduce the failure."""
 _MAX_DIAGNOSTICS_PER_FAILURE: Final = 12
 _MAX_ABANDONED_TESTS_PER_SET: Final = 3
 _BACKGROUND_RATE_MARGIN: Final = 0.05
+"""The amount added to the measured failure rate without faults (the *background rate*) when odds are computed."""
 _MAX_BACKGROUND_RATE: Final = 0.6
 
 # The number of faults per trial grows slowly with each success, and shrinks with each failure that no small set
@@ -46,7 +51,7 @@ class _PendingFailure:
     """A failed trial that has not been explained yet."""
 
     suspicious: bool
-    """Whether the response was only suspicious: it resembled an error."""
+    """Whether the response merely resembled an error, and did not count as a definite failure."""
     likeliest_cause: FaultSet | None = None
     diagnostic_count: int = 0
     passed: Counter[FaultSet] = field(default_factory=Counter)
@@ -54,7 +59,7 @@ class _PendingFailure:
 
 
 class FailureTriage:
-    """The unexplained failures of one endpoint, keyed by the faults that the failed request reached."""
+    """The unexplained failures of one endpoint, keyed by the `reached_faults` of the failed trial."""
 
     def __init__(self, space: SearchSpace, history: OutcomeHistory, call_graph: CallGraph) -> None:
         self._space = space
@@ -62,13 +67,13 @@ class FailureTriage:
         self._call_graph = call_graph
         self._failures: dict[FaultSet, _PendingFailure] = {}
         self._in_flight: set[FaultSet] = set()
-        self._nominated: set[FaultSet] = set()  # These wait for their paired tests.
+        self._nominated: set[FaultSet] = set()  # These sets wait for their paired tests.
         # The sets whose diagnostic trials have finished since `nominate` last ran.
         self._unevaluated: set[FaultSet] = set()
         self.abandoned_tests: dict[FaultSet, int] = {}
         """The number of paired tests of each set that ended without a finding."""
         self.max_trial_size = _INITIAL_TRIAL_SIZE
-        """The number of faults that a trial may have."""
+        """The maximum number of faults in a trial."""
 
     @property
     def suspects(self) -> set[FaultSet]:
@@ -93,13 +98,19 @@ class FailureTriage:
         """Reassess all failures, and return the sets that deserve a paired test.
 
         Each set is returned with a flag that is True if its responses only resembled errors.
+
+        Args:
+            under_test: The sets whose paired tests are already running.
+            background_rate: The share of requests that fail without faults.
         """
         self._unevaluated.clear()
         if not self._failures:
             return []
         space = self._space
+        # `at_once` is the maximum number of faults in a weak spot.
         max_set_size = space.exploration.at_once
-        assumed_rate = min(_MAX_BACKGROUND_RATE, _BACKGROUND_RATE_MARGIN + background_rate)
+        assumed_background_rate = min(_MAX_BACKGROUND_RATE, _BACKGROUND_RATE_MARGIN + background_rate)
+        # This bit mask selects the past trials that no known weak spot and no set under test can explain.
         unexplained_trials = self._history.untouched_by([*space.weak_spots.sets, *under_test.sets])
         nominations = []
         for reached_faults, failure in list(self._failures.items()):
@@ -113,7 +124,7 @@ class FailureTriage:
                 del self._failures[reached_faults]
             elif failure.likeliest_cause not in self._in_flight:
                 odds, failure.likeliest_cause = self._likeliest_cause(
-                    reached_faults, failure, unexplained_trials, assumed_rate
+                    reached_faults, failure, unexplained_trials, assumed_background_rate
                 )
                 if (
                     odds >= _MIN_ODDS_TO_TEST
@@ -136,13 +147,16 @@ class FailureTriage:
         return failure.diagnostic_count >= _MAX_DIAGNOSTICS_PER_FAILURE or self._is_purely_global(cause)
 
     def _is_purely_global(self, faults: FaultSet) -> bool:
-        """Return whether all faults of a set affect every request. A paired test cannot compare such faults."""
+        """Return whether all faults of a set are global. A paired test cannot examine such a set."""
         return self._space.global_faults.issuperset(faults)
 
     def _likeliest_cause(
         self, reached_faults: FaultSet, failure: _PendingFailure, mask: int, background_rate: float
     ) -> tuple[float, FaultSet]:
-        """Return the highest odds among the subsets of `reached_faults`, and the subset that has them."""
+        """Return the highest odds among the subsets of `reached_faults`, and the subset that has those odds.
+
+        `mask` is a bit mask that selects the past trials to take into account.
+        """
         best_odds = 0.0
         best_subset = reached_faults
         for subset in subsets(
@@ -160,7 +174,7 @@ class FailureTriage:
         return best_odds, best_subset
 
     def take_diagnostics(self, global_fault: int | None, under_test: FaultSetIndex) -> Iterable[FaultSet]:
-        """Yield the sets that need a diagnostic trial under this global fault, and mark each as in flight."""
+        """Yield the sets that need a diagnostic trial while `global_fault` is active, and mark each as in flight."""
         for failure in self._failures.values():
             cause = failure.likeliest_cause
             if not cause or cause in self._in_flight or cause in self._nominated or cause in self._unevaluated:
@@ -170,7 +184,7 @@ class FailureTriage:
                 yield cause
 
     def on_diagnostic_closed(self, trial: Trial) -> None:
-        """Count a finished diagnostic trial toward each failure whose likeliest cause is the trial's set."""
+        """Record the result of a diagnostic trial in each failure whose likeliest cause the trial examined."""
         self._in_flight.discard(trial.faults)
         if trial.outcome is None:
             return

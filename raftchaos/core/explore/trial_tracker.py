@@ -1,9 +1,11 @@
-"""Tracks the trials in flight, and joins what the entry and the other proxies report about each.
+"""Tracks the trials in flight, and combines the reports of several proxies about each trial.
 
-A *trial* is one request with a chosen set of faults. The request carries a *token* that identifies the trial. The
-*entry*, the proxy in front of the service, reports how that request ended, and the other proxies report that it reached
-them. These reports may come from different nodes, in any order, or not at all. A trial is *closed* when nothing more
-can be learned about it.
+A *trial* is one request with a chosen set of faults. The cluster's leader *issues* a trial by sending a *token* for it
+to a node. The *entry*, which is the proxy in front of the service, attaches the token to a request and reports how that
+request ended. Each of the other proxies reports when the request arrives there.
+
+These reports may come from different nodes, in any order, or not at all. A finished trial is *joined* once every node
+has had time to report on it. A trial is *closed* when nothing more can be learned about it.
 """
 
 from __future__ import annotations
@@ -17,16 +19,19 @@ from raftchaos.core.explore.messages import ResponseClass, TrialOutcome, TrialRe
 from raftchaos.model.explore.findings import FaultSet
 
 _NODE_SILENCE_TIMEOUT_MS: Final = 5_000
-"""Trials do not wait for the report of a node that has been silent for longer than this."""
+"""The tracker stops waiting for a node's reports if the node has been silent for longer than this."""
 _TOKEN_EXPIRY_MS: Final = 1000 * limits.TRIAL_LIFETIME + 1_500
-"""The lifetime of a trial token, plus the transit times of the assignment and the report."""
+"""The lifetime of a token, plus the time for the token to reach its node and for the node's report to return."""
 _REORDER_MARGIN_MS: Final = 50
-"""Two reports that arrive within this time of each other may have been written in the opposite order."""
-_CAUTIOUS_REORDER_MARGIN_MS: Final = 500
-"""The reorder margin for a trial that failed, or that no proxy has reported yet.
+"""How long after a trial's outcome each other node must have reported before the trial is joined.
 
-On a busy machine, reports may be late. With a short margin, a failure could be blamed on only the faults reported so
-far.
+Two reports that arrive within this time of each other may have been sent in the opposite order.
+"""
+_CAUTIOUS_REORDER_MARGIN_MS: Final = 500
+"""The longer reorder margin for a trial that failed, or whose request no proxy behind the entry has reported yet.
+
+On a busy machine, reports may be late. With the short margin, a failure could be attributed to an incomplete set of
+faults, because some proxies have not reported the request yet.
 """
 
 
@@ -34,7 +39,10 @@ class TrialPurpose(Enum):
     """The reason for which a trial was issued."""
 
     COVERAGE = auto()
-    """The trial gathers evidence about many sets, or has no faults. Only these trials can prove a set harmless."""
+    """The trial gathers evidence about many subsets of its faults at once, or it is a control without faults.
+
+    Only coverage trials can prove a set harmless.
+    """
     DIAGNOSTIC = auto()
     """The trial isolates one set of faults to observe its effect."""
     PAIRED_TEST = auto()
@@ -62,14 +70,21 @@ class Trial:
     closed: bool = False
     """Whether the trial is final. A closed trial that has no outcome and is not `unused` was lost."""
     discarded: bool = False
-    """Whether the request met an open circuit breaker, or it is uncertain which global fault was active."""
+    """Whether the outcome must be ignored.
+
+    This is the case if an open circuit breaker affected the request, or if it is uncertain which global fault was
+    active.
+    """
     during_outage: bool = False
     """Whether the endpoint was failing without faults when the trial was issued."""
     reached_faults: FaultSet = ()
-    """The faults whose proxies the request reached, and the global fault. This is set when the trial is closed."""
+    """The global fault, and the faults whose proxies the request reached. The field is empty until the trial closes."""
     counts_as_failure: bool = False
+    """Whether the request failed, or got a response that looks like an error."""
     baseline_rate: float = 0.0
-    """For a response that only looks like an error, the share of trials without faults that also get such a response.
+    """The share of trials without faults whose responses look like errors.
+
+    The field is 0 unless this trial also got such a response.
     """
 
 
@@ -77,7 +92,12 @@ class TrialTracker:
     """Numbers the trials, and closes each exactly once."""
 
     def __init__(self, last_number: int, request_timeout_ms: float) -> None:
-        """Number trials after `last_number`. The entry reports an unfinished request after `request_timeout_ms`."""
+        """Create a tracker.
+
+        Args:
+            last_number: The last trial number that is already in use.
+            request_timeout_ms: The time after which the entry reports an outcome even if the request has not finished.
+        """
         self.last_number = last_number
         self.in_flight: dict[int, Trial] = {}
         self.in_flight_with_faults = 0
@@ -87,7 +107,10 @@ class TrialTracker:
         self._last_report_ms: dict[str, float] = {}
 
     def register(self, trial: Trial, faults: FaultSet) -> TrialToken:
-        """Start tracking a trial, and return its token, which names `faults`."""
+        """Start tracking a trial, and return its token.
+
+        `faults` are the faults for the token to name, which are the trial's faults without the global fault.
+        """
         self.last_number += 1
         self.in_flight[self.last_number] = trial
         self.in_flight_with_faults += bool(trial.faults)
@@ -120,8 +143,8 @@ class TrialTracker:
         return [*unused_trials, *map(self._close, joined_numbers + lost_numbers)]
 
     def _take_joined(self) -> list[int]:
-        """Remove and return the finished trials about which every other node has had time to report."""
-        # Only the two nodes that reported least recently need checking, because at most one is the trial's own node.
+        """Return the numbers of the trials that can now be joined, and remove them from `_awaiting_join`."""
+        # A trial waits for the least recent reporter other than its own node, which is always one of these two.
         slowest_nodes = sorted(self._last_report_ms.items(), key=lambda item: item[1])[:2]
         joined_numbers: list[int] = []
         waiting_numbers: list[int] = []
@@ -139,7 +162,11 @@ class TrialTracker:
         return joined_numbers
 
     def _find_lost(self, now_ms: float, node: str, oldest_open_trial: int) -> list[int]:
-        """Return the expired trials that `node` no longer has in flight, and all trials whose outcome is overdue."""
+        """Return the numbers of the lost trials.
+
+        A trial without an outcome is lost if its outcome is overdue, or if its token has expired and its node no longer
+        has it in flight. `oldest_open_trial` is the lowest trial number that `node` still has in flight.
+        """
         lost_numbers = []
         for number, trial in self.in_flight.items():
             age_ms = now_ms - trial.issued_ms

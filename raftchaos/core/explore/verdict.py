@@ -1,13 +1,17 @@
-"""Derive the verdict of an exploration, which is a search for weak spots (minimal sets of faults that break a service).
+"""Derives the verdict of an exploration: a search for weak spots, the minimal sets of faults that break a service.
 
-The verdict is *failed* if a weak spot was confirmed, however the task ended, or if the steady state broke for requests
-that had been assigned no fault. It is *passed* only if every fault and every pair of faults has a result. Otherwise it
-is *inconclusive*, and the explanation lists the *gaps*: what the search did not cover, and why.
+The verdict is *failed* if a weak spot was confirmed, regardless of how the task ended. It is also *failed* if requests
+that had been assigned no fault violated the *steady state*, the conditions that a healthy service meets. It is *passed*
+only if every fault and every pair of faults has a result. Otherwise it is *inconclusive*, and the explanation lists the
+*gaps*: what the search did not cover, and why.
 
-The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults. A *cell*
-is the result for one fault or pair, and a set *held* if it proved harmless. A *global fault* affects all requests;
-`last_global_fault` is the most recent one. A *run* is one step of the task on one node. A *sequential* search uses no
-header, and runs each set of faults as a step that affects all requests.
+Other terms:
+
+- A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node.
+- The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults.
+- A *cell* is the result for one fault or pair. A set of faults has *held* if it has proved harmless.
+- A *global fault* affects all requests while it is active.
+- A *sequential* search uses no header, and runs each set of faults as a step that affects all requests.
 """
 
 from __future__ import annotations
@@ -76,9 +80,9 @@ from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 
 _MAX_NAMES: Final = 3
-"""The number of proxies, endpoints or faults that a reason lists by name."""
+"""The maximum number of proxies, endpoints or faults that an explanation lists by name."""
 _GLOBAL_FAULT_AFTEREFFECT_MS: Final = 30_000
-"""The time after its end in which a global fault may still explain a breach of the steady state."""
+"""For this long after a global fault has ended, it may still explain a breach of the steady state."""
 _MAX_UNSEARCHED_SHARE: Final = 0.2
 """If at least this share of the requests went to unsearched endpoints, the verdict is inconclusive."""
 _UNINFORMATIVE_RUN_REASONS: Final = ("", run_reasons.STAGE_BROKE_SERVICE, run_reasons.CONDITION_FALSE)
@@ -92,6 +96,10 @@ _HEADER_PROBLEMS: Final = (
 )
 """The ways in which the trial header can fail to reach a proxy, in the order in which they are reported."""
 _PREMATURE_ENDINGS: Final = (ExplorationEndReason.NONE, ExplorationEndReason.BUDGET, ExplorationEndReason.FULL)
+"""The values of `Findings.ending` for a search that was cut short.
+
+The search reached its deadline (`NONE`), its budget of failed requests, or the size limit of its findings.
+"""
 _UNDECIDED_CAUSES: Final = (
     UndecidedReason.NO_EFFECT,
     UndecidedReason.ERROR_TEXT,
@@ -109,6 +117,7 @@ def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
     ordinary_conclusion = conclude(progress, evaluation)
     if ordinary_conclusion.status is TaskStatus.REVERT_FAILED or not task.targets:
         return ordinary_conclusion
+    # `final_status` is set only if the task was ended early.
     status = task.final_status or TaskStatus.COMPLETED
     weak_spots = _new_weak_spots(exploration, task.exploration_progress.findings)
     was_aborted = aborted_for_steady_state(task)
@@ -143,6 +152,7 @@ def _explain_breach(progress: Progress, exploration: Exploration, breach: Explan
     )
     if search_state.last_global_fault is not None and not global_fault_is_long_past:
         global_fault = str(exploration.candidates[search_state.last_global_fault])
+    # *Bystanders* are the requests that had been assigned no fault.
     reason = BystandersSuffered(
         inner_category, _nestable_reasons(breach), global_fault, bool(search_state.global_fault_ended_ms)
     )
@@ -168,7 +178,7 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
 
 
 def _nestable_reasons(explanation: Explanation) -> tuple[ExperimentReason, ...]:
-    """Return the reasons for an early end, narrowed to the type that can be nested in a search's own reason."""
+    """Return those reasons of an explanation that can be nested inside a reason such as `SearchEndedEarly`."""
     return tuple(reason for reason in explanation.reasons if isinstance(reason, ExperimentReason))
 
 
@@ -177,6 +187,7 @@ def _verdict_without_weak_spots(
 ) -> tuple[Verdict, Explanation]:
     search_state = progress.task.exploration_progress
     findings = search_state.findings
+    # For an assertion, `held` is False if it was violated, and None if it could not be decided.
     if violation_reason := first_assertion(evaluation, held=False):
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason)
     if search_state.end_reason == run_reasons.INTERNAL_ERROR:
@@ -194,6 +205,7 @@ def _verdict_without_weak_spots(
 
     cells = fault_sets_to_settle(exploration, findings)
     gaps = (*_unreached_proxy_gaps(exploration, search_state), *_undecided_set_gaps(progress, exploration, cells))
+    # `unsearched` lists the busiest endpoints that got no faults.
     unsearched_endpoints = tuple(findings.unsearched[:_MAX_NAMES])
     no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), gaps)
     if gaps:
@@ -201,7 +213,8 @@ def _verdict_without_weak_spots(
     if findings.unsearched_share >= _MAX_UNSEARCHED_SHARE:
         rare_endpoints = RareEndpointsDominate(findings.unsearched_share, unsearched_endpoints)
         return Verdict.INCONCLUSIVE, Explanation.of(None, replace(no_weak_spot, gaps=(rare_endpoints,)))
-    # Missing samples alone do not count here: the more requests take part, the fewer are left for the probes.
+    # An inconclusive evaluation matters only if a probe (a health check) saw failures (`bad`) or could not run. Too few
+    # samples are expected, because the probes do not count the requests that the search uses.
     if evaluation.inconclusive_reason and any(
         probe.counts_since_first_fault.bad or probe.not_run for probe in evaluation.probes
     ):
@@ -251,7 +264,10 @@ def _gap_in_sets(
     evaluation: Evaluation,
     sets: list[tuple[int, FaultSet, FaultSetState]],
 ) -> SearchGap | None:
-    """Return what is missing from a search that ran its sets as steps. Each set comes with its step and its state."""
+    """Return the gap of a sequential search, or None if it has none.
+
+    Each item of `sets` is a step index, the faults of that step, and their state.
+    """
     undecided_sets = [
         (step, faults) for step, faults, state in sets if state in (FaultSetState.OPEN, FaultSetState.UNDECIDED)
     ]
@@ -260,10 +276,10 @@ def _gap_in_sets(
         obstacle = _obstacle_of_step(progress, step, evaluation)
         return SetsUndecided(len(undecided_sets), len(sets), "sets", _fault_names(exploration, faults), obstacle)
     tested_faults = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
-    idle_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in tested_faults]
-    if idle_faults:
+    ineffective_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in tested_faults]
+    if ineffective_faults:
         return CandidatesTouchedNothing(
-            NameSample.from_names(_fault_names(exploration, tuple(idle_faults)), _MAX_NAMES)
+            NameSample.from_names(_fault_names(exploration, tuple(ineffective_faults)), _MAX_NAMES)
         )
     return None
 
@@ -271,30 +287,32 @@ def _gap_in_sets(
 def _summarize_held_sets(
     no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[FaultSet]
 ) -> AllSetsHeld:
-    """Summarize a search in which all sets held, except the `unreached_sets`, which no request encountered."""
-    single_faults = sum(len(faults) == 1 for faults in unreached_sets)
+    """Summarize a search in which every set either held or is among `unreached_sets`, which no request encountered."""
+    single_fault_count = sum(len(faults) == 1 for faults in unreached_sets)
     return AllSetsHeld(
         no_weak_spot.seconds,
         no_weak_spot.has_known_weak_spots,
         held=total - len(unreached_sets),
         total=total,
         unit=unit,
-        unreached_faults=single_faults,
-        unused_combinations=len(unreached_sets) - single_faults,
+        unreached_faults=single_fault_count,
+        unused_combinations=len(unreached_sets) - single_fault_count,
     )
 
 
 def _obstacle_of_step(progress: Progress, step: int, evaluation: Evaluation) -> SearchObstacle | SteadyStateReason:
-    """Return why the set that ran as this step has no result."""
+    """Return why the set of faults in this step has no result."""
     if progress.task.exploration_progress.end_reason == run_reasons.FAILURE_BUDGET_SPENT:
         return FailureBudgetSpent()
     if progress.task.exploration_progress.end_reason:
+        # A sequential search affects all requests, so it cannot be sped up by sampling more of them.
         return SearchOutOfTime(samples_customers=False)
     if evaluation.inconclusive_reason:
         return evaluation.inconclusive_reason
     for run in progress.runs:
         if run.id.step == step and run.reason not in _UNINFORMATIVE_RUN_REASONS:
             return SetRunEnded(run.reason)
+    # The remaining possibility is that the service broke although one of the faults had no effect.
     return BrokenSetHadIdleFault()
 
 
@@ -309,6 +327,7 @@ def _new_weak_spots(exploration: Exploration, findings: Findings) -> WeakSpotsFo
 
 
 def _cost(findings: Findings) -> SearchCost:
+    """Return how many requests took part in the search, and how many of them failed under faults."""
     return SearchCost(findings.participants, findings.failed)
 
 
@@ -327,20 +346,23 @@ def _unreached_proxy_gaps(exploration: Exploration, search_state: ExplorationRec
 
 
 def _header_problems(exploration: Exploration, search_state: ExplorationRecord) -> dict[str, HeaderPropagation]:
-    """Return the known problem of each proxy at which requests cannot reliably get their assigned faults."""
+    """Return the proxies at which requests cannot reliably get their assigned faults, each with the reason."""
+    # `reach` has one item per proxy, and `passing` says whether the trial header arrives there.
     propagation_by_proxy = {reach.proxy: reach.passing for reach in search_state.findings.reach}
     if not propagation_by_proxy:
         return {}
     problems = {}
     for index, candidate in enumerate(exploration.candidates):
         propagation = propagation_by_proxy.get(candidate.proxy, HeaderPropagation.UNUSED)
-        # A global fault needs only traffic, not the header.
+        # `everybody` marks a global fault. Such a fault needs only traffic at its proxy, not the header.
         is_global_fault = candidate.everybody
         if is_global_fault:
             is_reachable = propagation is not HeaderPropagation.UNUSED
         else:
             is_reachable = propagation is HeaderPropagation.ARRIVES
+        # A proxy that was absent from the search may have had traffic that was not observed.
         is_unobserved = propagation is HeaderPropagation.UNUSED and candidate.proxy in search_state.absent_proxies
+        # `known` lists the weak spots that the user has accepted. They are never tried.
         if not (is_reachable or is_unobserved or (index,) in exploration.known):
             problems[candidate.proxy] = propagation
     return problems
@@ -349,7 +371,7 @@ def _header_problems(exploration: Exploration, search_state: ExplorationRecord) 
 def _undecided_set_gaps(
     progress: Progress, exploration: Exploration, cells: list[FaultSetResult]
 ) -> Iterator[SearchGap]:
-    """Yield the gap for the sets without a result, except those that `_unreached_proxy_gaps` already explains."""
+    """Yield at most one gap for the sets without a result, ignoring those that `_unreached_proxy_gaps` covers."""
     search_state = progress.task.exploration_progress
     findings = search_state.findings
     unreached_proxies = _header_problems(exploration, search_state)
@@ -358,7 +380,8 @@ def _undecided_set_gaps(
         proxies = _proxies_of(exploration, cell.faults)
         if cell.state in (FaultSetState.HELD, FaultSetState.BROKEN) or not proxies.isdisjoint(unreached_proxies):
             return False
-        # If a proxy was absent from the search, the result "never used together" proves nothing.
+        # `NEVER_TOGETHER` means that no request was seen to use all of the set's proxies. That proves nothing if one of
+        # them was absent from the search.
         return cell.state is not FaultSetState.NEVER_TOGETHER or not proxies.isdisjoint(search_state.absent_proxies)
 
     undecided_cells = [cell for cell in cells if is_undecided(cell)]
@@ -367,6 +390,8 @@ def _undecided_set_gaps(
         example = _fault_names(exploration, example_cell.faults)
         yield SetsUndecided(len(undecided_cells), len(cells), _set_unit(exploration, cells), example, obstacle)
     elif findings.ending in _PREMATURE_ENDINGS and (findings.ending or exploration.at_once > 2):
+        # Every cell has a result, but the search was cut short. A deadline leaves a gap only if weak spots may have
+        # more than two faults (`at_once`), because cells cover only single faults and pairs.
         yield SearchUnfinished(_lost_entry(progress) or _exhausted_limit(findings))
     elif not unreached_proxies and cells and all(cell.state is FaultSetState.NEVER_TOGETHER for cell in cells):
         yield NoFaultReachedRequests()
@@ -382,7 +407,7 @@ def _main_obstacle(
     for cell in undecided_cells:
         if absent_proxies := sorted(_proxies_of(exploration, cell.faults) & {*search_state.absent_proxies}):
             return cell, ProxyLeftSearch(absent_proxies[0])
-    # Each undecided cell records why it is undecided. Choose the cause that the user should address first.
+    # `cell.doubt` is the reason why a cell is undecided. Choose the cause that the user should address first.
     cause = next(
         (cause for cause in _UNDECIDED_CAUSES if any(cell.doubt is cause for cell in undecided_cells)),
         UndecidedReason.RARE,
@@ -409,7 +434,7 @@ def _exhausted_limit(findings: Findings) -> SearchObstacle:
 
 
 def _lost_entry(progress: Progress) -> EntryLost | None:
-    """Return the last loss of a node, if the search ended because no node with the entry proxy was left."""
+    """Return the last lost node and the cause, if the search ended because no node with the entry proxy was left."""
     lost_runs = [
         run
         for run in progress.runs

@@ -1,6 +1,8 @@
-"""The replicated access control state: API tokens, join tokens, trusted CAs and revoked peers.
+"""The replicated access control state: API tokens, join tokens, trusted certificate authorities and revoked nodes.
 
 The state holds no secrets, only hashes of API tokens, public keys of join tokens, and certificates.
+
+Each node has a *data directory* with a unique ID. The ID identifies the node even if another node later takes its name.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from raftchaos.records.record import Count, Record
 
 
 class ApiToken(Record, frozen=True):
-    """An API token that was issued to a caller."""
+    """A token that was issued to a user or program for access to the API."""
 
     id: str
     name: str
@@ -24,7 +26,7 @@ class ApiToken(Record, frozen=True):
 
 
 class JoinToken(Record, frozen=True):
-    """A token that allows peers to join the cluster."""
+    """A token that allows nodes to join the cluster."""
 
     id: str
     key: bytes
@@ -32,16 +34,16 @@ class JoinToken(Record, frozen=True):
     created_ms: Count
     expires_ms: Count
     is_single_use: bool
-    """Whether only one data directory may use the token."""
+    """Whether only one node, identified by its data directory, is allowed to use the token."""
     used_by: str
-    """The name of the last peer that used the token, or empty if it is unused."""
+    """The name of the last node that used the token, or empty if the token is unused."""
     used_by_directory: str
-    """The ID of the data directory of the last peer that used the token."""
+    """The ID of the data directory of the last node that used the token."""
     created_by: str
 
 
 class TrustedAuthority(Record, frozen=True):
-    """A CA whose certificates are accepted."""
+    """A certificate authority (CA) that the cluster trusts."""
 
     fingerprint: str
     certificate: str
@@ -55,7 +57,7 @@ class NodeIdentity(Record, frozen=True):
     trusted_fingerprints: tuple[str, ...]
     """The sorted fingerprints of the CAs that the node trusts.
 
-    A node that votes in Raft elections lists a CA only if it also has the CA's private key.
+    A node that votes in Raft elections includes a CA here only if the node also has that CA's private key.
     """
     issuer: str
     """The fingerprint of the CA that issued the node's certificate."""
@@ -67,6 +69,7 @@ class Access(Record, frozen=True):
     """All access control state. The dicts are never modified: a change replaces a dict with a copy."""
 
     tokens: dict[str, ApiToken] = field(default_factory=dict)
+    """The API tokens by ID."""
     join_tokens: dict[str, JoinToken] = field(default_factory=dict)
     """The join tokens by ID."""
     authorities: dict[str, TrustedAuthority] = field(default_factory=dict)
@@ -74,8 +77,9 @@ class Access(Record, frozen=True):
     signer: str = ""
     """The fingerprint of the CA that signs new certificates."""
     identities: dict[str, NodeIdentity] = field(default_factory=dict)
+    """The certificate status of each node, by node name."""
     revoked_directories: dict[str, int] = field(default_factory=dict)
-    """The data directory IDs of removed nodes, each with the log index of the removal.
+    """The data directory IDs of removed nodes, each with the index of the Raft log entry that removed the node.
 
-    Certificates for these directories are rejected regardless of their validity period.
+    A certificate that was issued for one of these IDs is rejected, even if it has not expired.
     """

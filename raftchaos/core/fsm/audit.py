@@ -1,8 +1,8 @@
 """The audit trail: which caller sent which command, from where, and with what result.
 
-The replicated state holds only the log index of the newest audit record. Each peer stores the records through an
-`AuditSink`. A duplicate of an earlier request or emergency stop changes nothing and produces no record. Records contain
-no secrets, hashes of secrets, or keys.
+Each node stores the audit records itself, through an `AuditSink`. The replicated state holds only the Raft log index of
+the newest audited command. A command that repeats an earlier request or an earlier emergency stop changes nothing, so
+it produces no record. Records contain no secrets, no hashes of secrets, and no keys.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from raftchaos.model.api.access import AuditCaller, AuditLine, AuditOutcome
 from raftchaos.records.record import to_plain
 
 ACCEPTED: Final = "ok"
+"""The outcome code of a command that succeeded."""
 _MAX_TEXT_LENGTH: Final = 256
 _MAX_ITEMS: Final = 10  # Further items of a list or dict are only counted.
 _MAX_DEPTH: Final = 3
@@ -29,11 +30,14 @@ _OMITTED_FIELDS: Final[dict[type[Command], frozenset[str]]] = {
     commands.CreateJoinToken: frozenset({"key"}),
     commands.TrustAuthority: frozenset({"certificate"}),
 }
-"""The fields that are derived from a secret, or that are long and of no use to a reader."""
+"""For each command type, the fields that its audit record omits.
+
+These fields are derived from a secret, or are long and of no use to a reader.
+"""
 
 
 AuditSink = Callable[[int, AuditLine], None]
-"""A callback that receives the log index of the previous record, and the new record.
+"""A callback that stores an audit record. Its arguments are the log index of the previous record and the new record.
 
 The sink is called on the thread that applies commands, so it must not block or raise.
 """
@@ -41,15 +45,16 @@ The sink is called on the thread that applies commands, so it must not block or 
 
 def build_audit_line(entry: CommittedEntry, command: Command, caller: Caller, result: CommandResult) -> AuditLine:
     """Return the audit record of an applied command."""
-    actor = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
+    audit_caller = AuditCaller(caller.name, caller.role, caller.address, caller.auth_method)
     outcome = AuditOutcome(ACCEPTED, "") if result["ok"] else AuditOutcome(result["code"], _truncate(result["error"]))
-    return AuditLine(entry.index, entry.wall_ms, actor, command.kind, summarize_command(command), outcome)
+    return AuditLine(entry.index, entry.wall_ms, audit_caller, command.kind, summarize_command(command), outcome)
 
 
 def summarize_command(command: Command) -> dict[str, Any]:
     """Return the fields of a command for its audit record: truncated, JSON-safe, and named as in the API."""
     if isinstance(command, commands.SubmitTask):
-        # The experiment may be long, and readers of the trail need not see the parameters of its faults.
+        # The experiment (`orchestration`) may be long, and readers of the audit trail do not need the parameters of its
+        # faults. Record only a summary.
         experiment = command.orchestration
         summary = {
             "name": experiment.name,

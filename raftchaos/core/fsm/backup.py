@@ -9,7 +9,7 @@ from raftchaos.records import checksummed, formats
 from raftchaos.records.record import Count, Record, pack, unpack
 
 MAX_BACKUP_BYTES: Final = limits.MAX_SNAPSHOT_BYTES + 4 * 1024
-"""The largest snapshot, plus space for the other fields."""
+"""The maximum size of a backup: that of the largest snapshot, plus space for the other fields."""
 
 
 class Backup(Record, frozen=True):
@@ -18,7 +18,7 @@ class Backup(Record, frozen=True):
     cluster: str
     """The ID of the cluster."""
     peer: str
-    """The name of the peer that made the backup."""
+    """The name of the peer (a running instance of raftchaos) that made the backup."""
     release: str
     """The version of raftchaos that the peer ran."""
     index: Count
@@ -35,7 +35,7 @@ def encode(backup: Backup) -> bytes:
 
 
 def decode(data: bytes, source: str = "the backup") -> Backup:
-    """Return the backup in these bytes, which error messages call `source`.
+    """Decode the contents of a backup file. `source` is the name of the file in error messages.
 
     Raises:
         UnsupportedFormat: If the backup has another format version.

@@ -1,4 +1,7 @@
-"""The identity of an API caller, which is stored in the log with each command that the caller sends."""
+"""The identity of an API caller, which is stored in the Raft log with each command that the caller sends.
+
+A *peer* is a running instance of raftchaos. A caller is a user, a program or another peer.
+"""
 
 from __future__ import annotations
 
@@ -31,14 +34,18 @@ class Caller(Record, frozen=True):
     address: _Text
     """The caller's network address, or empty for the local Unix socket."""
     auth_method: _Text
-    """The authentication method: `socket`, `token:ID`, `certificate:ID`, `certificate` or `insecure`.
+    """The authentication method, which is one of the following:
 
-    `ID` identifies an API token, `certificate` alone denotes a peer, and `insecure` means no authentication.
+    - `socket`: the caller used the local Unix socket.
+    - `token:ID`: the caller presented the API token with this ID.
+    - `certificate:ID`: the caller presented a client certificate, which is registered as the API token with this ID.
+    - `certificate`: the caller is a peer, and presented its own certificate.
+    - `insecure`: the caller was not authenticated.
     """
 
     @property
     def token(self) -> str:
-        """The ID of the caller's API token, or empty if it has none. A client certificate also has a token ID."""
+        """The token ID in `auth_method`, or an empty string if there is none."""
         method, _, token_id = self.auth_method.partition(":")
         return token_id if method in (TOKEN, CERTIFICATE) else ""
 
@@ -53,10 +60,10 @@ class Caller(Record, frozen=True):
 
 
 def parse_forwarded_caller(fields: Any) -> Caller | None:
-    """Parse the caller in a message from another peer.
+    """Parse the caller in a request that another peer has forwarded.
 
-    Returns None if the caller is missing, or is invalid in this release. Such a caller must not enter the Raft log,
-    because every peer would exit when it applied the command.
+    Returns None if the caller is missing, or if this release of raftchaos does not support its fields or its role. Such
+    a caller must not enter the Raft log, because every peer would fail to decode the command and would exit.
     """
     try:
         caller = from_plain(fields, Caller)
@@ -73,12 +80,15 @@ The API sets it for each request, and code that proposes a command on the caller
 
 
 def caller_queue_class() -> tuple[bool, str]:
-    """Return whether the current caller may write, and the caller's key, for the HTTP server's fair queuing."""
+    """Return the pair by which the HTTP server's fair queuing classifies the current request.
+
+    The first item says whether the caller has permission to write, and the second is the caller's key.
+    """
     caller = CALLER.get()
     return caller is None or caller.allows(Role.OPERATOR), caller_key()
 
 
 def caller_key() -> str:
-    """Return the key of the current caller. All unauthenticated callers share the empty key."""
+    """Return `Caller.key` for the current caller, or an empty string if no caller has been identified."""
     caller = CALLER.get()
     return "" if caller is None else caller.key

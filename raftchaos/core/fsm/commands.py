@@ -1,17 +1,23 @@
 """The commands of the replicated log, which are the only way to change the replicated state.
 
-A command is plain data. Its proposer evaluates everything that could differ between peers (clocks, templates, cron
-expressions, schemas), so applying the command only compares and copies. On the wire and in the Raft log, a command is
-the msgpack array `[version, kind, fields, caller]`. The caller is nil if a peer issued the command on its own.
+A command is plain data. Its proposer evaluates everything that could differ between nodes (clocks, templates, cron
+expressions, schemas) in advance, so applying the command is deterministic. On the wire and in the Raft log, a command
+is the msgpack array `[version, kind, fields, caller]`. The caller is the API client that requested the command, or nil
+if a node issued the command on its own.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. An *exploration* is a task that
-searches for sets of faults that break a service. A *halt* is an emergency stop of all faults. An *incarnation* is one
-start of a peer, and a *lease* is the time until which a node may keep faults active without hearing from the leader. A
-field named `directory` holds the ID of a peer's data directory.
+Terms:
+
+- A *node* is an instance of raftchaos in the cluster. Its *incarnation* number increases each time it starts.
+- A field named `directory` holds the ID of a node's data directory, which is unique even if a name is reused.
+- A *task* is an accepted experiment (`orchestration`), and a *run* is one of its steps on one node.
+- An *exploration* is a task that searches for sets of faults that break a service.
+- A *halt* is an emergency stop of all faults.
+- A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
 
 Once a kind of command is released, its meaning and its fields never change. A change needs a new kind, whose attribute
-`since` names the first release that has it. Three kinds can never be replaced in this way: `Halt`, and also
-`RegisterNode` and `AdmitNode`, which a peer sends before the cluster knows the peer's release.
+`since` names the first release that has it. A new kind can be used only when all nodes are known to support it. Three
+kinds can therefore never be replaced: `Halt`, which must always work, and `RegisterNode` and `AdmitNode`, which are
+sent before the cluster knows the node's release.
 """
 
 from __future__ import annotations
@@ -39,17 +45,17 @@ from raftchaos.records.record import Count, Finite, Integer, Record
 VERSION = 3
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
-"""The first release, whose commands every release knows."""
+"""The first release of raftchaos. Every release supports the commands of this one."""
 
 _NO_CALLER: Final = Raw(record.pack(None))
 
 
 class Command(Record, frozen=True):
-    """The base class of all commands. The class name determines the `kind`, which tags it on the wire."""
+    """The base class of all commands. `kind` identifies a command's class on the wire, and is derived from its name."""
 
     kind: ClassVar[str]
     since: ClassVar[str] = FIRST_RELEASE
-    """The release that introduced this kind. It is proposed only once all nodes run at least that release."""
+    """The release that introduced this kind. No node proposes the command until all nodes run at least that release."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         cls.kind = cls.__name__[0].lower() + cls.__name__[1:]
@@ -68,18 +74,18 @@ class LeaderStarted(LeaderCommand, frozen=True):
 
 
 class AdmitNode(Command, frozen=True):
-    """Bind a node name to the data directory and key of a peer that is about to become a member."""
+    """Reserve a node name for a node that is about to join, and bind it to that node's data directory and key."""
 
     name: str
     directory: str
     raft_address: str
     api_address: str
     key: str = ""
-    """The SHA-256 hash of the public key in the peer's certificate request, or empty if it made none."""
+    """The SHA-256 hash of the public key in the node's certificate request, or empty if it requested no certificate."""
 
 
 class RegisterNode(Command, frozen=True):
-    """Register a new incarnation of a peer. The peer has already reverted all faults of its earlier incarnations."""
+    """Register a new incarnation of a node. The node has already reverted all faults of its earlier incarnations."""
 
     name: str
     incarnation: Count
@@ -91,7 +97,7 @@ class RegisterNode(Command, frozen=True):
     proxies: list[str] = field(default_factory=list)
     version: str = ""
     notifiers: list[str] = field(default_factory=list)
-    """The names of the receivers to which the peer delivers notifications while it is the leader."""
+    """The names of the receivers to which the node delivers notifications while it is the leader."""
     environment: str = ""
 
 
@@ -113,7 +119,10 @@ class NodeFailed(LeaderCommand, frozen=True):
 
 
 class NodeActive(LeaderCommand, frozen=True):
-    """Mark a failed node as active: it responds again and has applied its own `NodeFailed`."""
+    """Mark a failed node as active again.
+
+    The leader proposes this once the node responds and has applied the `NodeFailed` command about itself.
+    """
 
     name: str
     incarnation: Count
@@ -135,10 +144,10 @@ class DrainNode(Command, frozen=True):
 
 
 class RemoveNode(Command, frozen=True):
-    """Remove a node from the registry. The command is refused while the node's faults may be active.
+    """Remove a node from the cluster's registry. The command is refused while the node might still have active faults.
 
-    If `directory` is set, it must match the node's data directory. This protects a new peer that has taken the same
-    name from a removal that is retried after a leader change.
+    If `directory` is set, it must match the node's data directory. A removal may be retried after a leader change, when
+    a new node has already taken the same name. The check keeps the retry from removing that new node.
     """
 
     name: str
@@ -153,7 +162,7 @@ class SubmitTask(Command, frozen=True):
 
 
 class ApproveTask(Command, frozen=True):
-    """Approve a task that is awaiting approval. The caller must not be the submitter."""
+    """Approve a task that is awaiting approval. The caller must differ from the one who submitted the task."""
 
     id: str
 
@@ -192,14 +201,14 @@ class OmitRuns(LeaderCommand, frozen=True):
 
 
 class ReplacePods(LeaderCommand, frozen=True):
-    """Update the pods that each step of a task targets, because some have been replaced."""
+    """Update the Kubernetes pods that each step of a task targets, because some pods have been replaced."""
 
     id: str
     pods: list[tuple[Pod, ...]]
     ended_ms: Count
-    """The time at which the task's latest run had ended when the pods were looked up.
+    """The end time of the task's most recently ended run, as of the moment when the pods were looked up.
 
-    If another run ends after this time, its pods may have been replaced as well.
+    If another run ends after this time, the pods of that run may have been replaced as well.
     """
 
 
@@ -219,9 +228,10 @@ class WindDownTask(LeaderCommand, frozen=True):
 
 
 class RecordStepEvaluation(LeaderCommand, frozen=True):
-    """Record how the service fared under a step.
+    """Record whether the service survived a step.
 
-    If the step is part of a search for the service's breaking point and broke the service, the step ends.
+    Some steps search for the fault strength at which the service breaks. If such a step broke the service, this command
+    also ends the step.
     """
 
     id: str
@@ -232,13 +242,13 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     node: str = ""
     """The node that the result is about, or empty for all nodes."""
     inconclusive_reason: SteadyStateReason | None = None
-    """Why the result is unclear."""
+    """The reason why `survival` is unclear, if it is."""
     probe_counts: tuple[CountsUnderFaults, ...] = ()
-    """The counts of each probe during the step."""
+    """For each probe (health check), the counts of its results during the step."""
     needs_recovery: bool = False
     """Whether the service has to recover before the next fault."""
     breach_location: BreachLocation | None = None
-    """The step and the time at which the service broke. It is set only if the task ends for that reason."""
+    """The step and the time at which the service broke. The field is set only if that breach ends the task."""
 
 
 class RecordFindings(LeaderCommand, frozen=True):
@@ -249,7 +259,7 @@ class RecordFindings(LeaderCommand, frozen=True):
 
 
 class EndSearch(LeaderCommand, frozen=True):
-    """End an exploration and revert its runs. The task then finishes as usual."""
+    """End an exploration and revert its faults. The task then finishes as usual."""
 
     id: str
     reason: str
@@ -268,8 +278,9 @@ class CallHooks(LeaderCommand, frozen=True):
 
     id: str
     at: HookAt
+    """The point in the task whose hooks are due."""
     evaluation: Evaluation = Evaluation()
-    """The final evaluation, which is recorded first because a hook may take the service down."""
+    """The final evaluation. It is recorded before the hooks run, because a hook might stop the service."""
 
 
 class HookCalled(Command, frozen=True):
@@ -283,7 +294,7 @@ class HookCalled(Command, frozen=True):
 
 
 class FinishTask(LeaderCommand, frozen=True):
-    """Give a task whose runs have all ended its final status, and a verdict from the leader's evaluation."""
+    """Finish a task after all its runs have ended: set its final status, and derive its verdict from `evaluation`."""
 
     id: str
     evaluation: Evaluation = Evaluation()
@@ -291,7 +302,7 @@ class FinishTask(LeaderCommand, frozen=True):
 
 
 class StartRun(Command, frozen=True):
-    """Ask for permission to start a run on a node, with the targets that the node has resolved."""
+    """Ask for permission to start a run on a node. `targets` names what the run's faults will affect on that node."""
 
     run: str
     node: str
@@ -301,7 +312,7 @@ class StartRun(Command, frozen=True):
 
 
 class RunActive(Command, frozen=True):
-    """Report that the faults of a granted run are active."""
+    """Report that the faults of a run are active, after its `StartRun` was granted."""
 
     run: str
     node: str
@@ -317,7 +328,7 @@ class RunFinished(Command, frozen=True):
     status: str
     reason: str = ""
     effects: list[dict[str, Integer]] = field(default_factory=list)
-    """For each fault of the step, the counters of what the fault did."""
+    """For each fault of the step, named counters that measure the fault's effect."""
 
 
 class SaveSchedule(Command, frozen=True):
@@ -327,7 +338,7 @@ class SaveSchedule(Command, frozen=True):
 
 
 class SuspendSchedule(Command, frozen=True):
-    """Suspend a schedule, or resume it at `next_ms` if `suspended` is false."""
+    """Suspend a schedule, or resume it if `suspended` is false. A resumed schedule is next due at `next_ms`."""
 
     name: str
     suspended: bool
@@ -343,16 +354,16 @@ class DropSchedule(Command, frozen=True):
 class FireSchedule(LeaderCommand, frozen=True):
     """Start the task of a schedule that was due at `at_ms`, and make the schedule due again at `next_ms`.
 
-    If `reason` is set, it is recorded and no task starts. If neither `reason` nor `orchestration` is set, the command
-    only corrects a due time that was computed while the clock was ahead. A second command with the same `at_ms` is
-    refused.
+    If `reason` is set, no task starts, and the schedule records `reason` as the explanation. If neither `reason` nor
+    `orchestration` is set, the command only corrects a due time that was computed from a clock that was running ahead.
+    A second command with the same `at_ms` is refused.
     """
 
     name: str
     at_ms: EpochMs
     next_ms: EpochMs
     orchestration: ResolvedOrchestration | None = None
-    """The experiment, with freshly resolved pods."""
+    """The experiment to start, with its target pods looked up again for this occasion."""
     reason: str = ""
 
 
@@ -369,7 +380,10 @@ class DropFreeze(Command, frozen=True):
 
 
 class Halt(Command, frozen=True):
-    """Stop all faults until the halt is lifted. `id` is remembered, so that a late duplicate has no effect."""
+    """Stop all faults until the halt is lifted.
+
+    The state machine remembers `id`, so a delayed duplicate of this command has no effect.
+    """
 
     id: str
     reason: str
@@ -378,7 +392,7 @@ class Halt(Command, frozen=True):
 
 
 class Resume(Command, frozen=True):
-    """Lift the named halts. Other halts stay in effect."""
+    """Lift the halts with these IDs. Other halts stay in effect."""
 
     halts: list[str]
 
@@ -394,23 +408,23 @@ class CreateToken(Command, frozen=True):
 
 
 class CreateJoinToken(Command, frozen=True):
-    """Issue a join token that is valid for `seconds`. `key` is the token's public key."""
+    """Issue a token with which nodes can join the cluster. It is valid for `seconds`, and `key` is its public key."""
 
     id: str
     key: bytes
     seconds: Finite
     is_single_use: bool
-    """Whether only one peer may use the token."""
+    """Whether only one node is allowed to use the token."""
 
 
 class RevokeToken(Command, frozen=True):
-    """Revoke a token, given its ID or its name."""
+    """Revoke a token. `id` is either the token's ID or its name."""
 
     id: str
 
 
 class SpendJoinToken(Command, frozen=True):
-    """Use a join token that a peer has presented. The result says whether the token is valid for that peer."""
+    """Use a join token that the node `name` has presented. The result says whether the token is valid for that node."""
 
     id: str
     name: str
@@ -418,7 +432,7 @@ class SpendJoinToken(Command, frozen=True):
 
 
 class TrustAuthority(Command, frozen=True):
-    """Trust an additional CA, or replace all trusted CAs with it if `replaces_all` is set."""
+    """Trust an additional certificate authority (CA), or replace all trusted CAs with it if `replaces_all` is set."""
 
     fingerprint: str
     certificate: str
@@ -438,9 +452,9 @@ class DropAuthority(Command, frozen=True):
 
 
 class ReportIdentity(Command, frozen=True):
-    """Report the CAs that a node trusts, and the issuer of its certificate.
+    """Report the CAs that a node trusts, and the issuer of the node's certificate.
 
-    A voter lists a CA only if it has the CA's private key.
+    A node that votes in Raft elections reports a CA as trusted only if the node also has that CA's private key.
     """
 
     name: str
@@ -463,7 +477,10 @@ KINDS: dict[str, type[Command]] = {
 
 
 class UnknownCommandError(RaftchaosError):
-    """A command is from another release. The peer must stop, because skipping it would make the replica diverge."""
+    """A command comes from another release of raftchaos, and this release cannot apply it.
+
+    The node must stop, because its state would diverge from that of the other nodes if it skipped the command.
+    """
 
 
 class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -476,7 +493,7 @@ class _CommandEnvelope(Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 def encode(command: Command, caller: Caller | None = None) -> bytes:
-    """Encode a command and its caller. Equal commands give equal bytes on every peer."""
+    """Encode a command and its caller. Equal commands give equal bytes on every node."""
     return record.pack((VERSION, command.kind, command, caller))
 
 
@@ -497,7 +514,7 @@ def decode(data: bytes) -> Command:
 def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
     """Decode and type-check a command and its caller.
 
-    Every peer raises the same class of error for the same bytes, but the messages may differ.
+    Every node raises the same class of error for the same bytes, but the messages may differ.
 
     Raises:
         UnknownCommandError: If the kind, the version, a field or the caller's role is from another release.

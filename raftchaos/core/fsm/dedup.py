@@ -3,12 +3,14 @@
 Every proposal has a request ID. The state machine caches the results of recent requests, so that a retry changes
 nothing and gets the same result.
 
-A request ID has three parts. The first is the ID of the peer's data directory. The peer's name would not be unique,
-because a new peer may take the name of a removed peer whose last proposals have not committed yet. The second is the
-peer's *incarnation*, a number that increases with each start, so that IDs are not reused after a restart. The third is
-a counter.
+A request ID has three parts:
 
-The submission of a task (an experiment) is the exception: its request ID is derived from the task's ID alone.
+1. The ID of the proposing node's data directory. The node's name would not be unique, because a new node can take the
+   name of a removed node while the removed node's last proposals are still uncommitted.
+2. The node's *incarnation*, a number that increases with each start, so that IDs are not reused after a restart.
+3. A counter.
+
+The only exception is a request that submits a task (an experiment). Its request ID is derived from the task's ID alone.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ CachedResult = tuple[str, bytes]
 
 
 class RequestIdGenerator:
-    """Generates the request IDs of one incarnation. A peer must use only one generator, or its IDs would collide."""
+    """Generates the request IDs of one incarnation of a node.
+
+    An incarnation must use only one generator, because two generators would produce the same IDs.
+    """
 
     def __init__(self, directory_id: str, incarnation: int) -> None:
         self._prefix = f"{directory_id}:{incarnation}:"
@@ -39,15 +44,16 @@ class RequestIdGenerator:
 
 
 def submission_request_id(task: str) -> str:
-    """Return the request ID for the submission of a task."""
+    """Return the request ID for submitting the task whose ID is `task`."""
     return f"task:{task}"
 
 
 class ResultCache:
-    """The results of recent requests, by request ID. Only the state machine changes it.
+    """The results of recent requests, by request ID. Only the state machine changes the cache.
 
-    The cache is part of the replicated state, so every peer forgets the same IDs at the same log index. It has two
-    generations, each with half of the capacity. When the younger one is full, the older one is dropped.
+    The cache is part of the replicated state, so every node evicts the same IDs at the same log index. The cache has
+    two generations, each with half of the capacity. When the younger generation is full, it replaces the older one, and
+    an empty younger generation begins.
     """
 
     def __init__(self, older: Iterable[CachedResult] = (), younger: Iterable[CachedResult] = ()) -> None:

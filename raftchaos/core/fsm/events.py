@@ -1,7 +1,7 @@
-"""A buffer of recent events, which feeds event streams, metrics and the peer's log output.
+"""A buffer of recent events, which supplies the event streams, the metrics and the log messages of a node.
 
-An event's *position* is a pair: the log index of the command that caused the event, and the event's number among the
-events of that command.
+The replicated state machine produces events when it applies a command. An event's *position* is a pair: the Raft log
+index of that command, and the event's number among the events of that command.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from typing import Final
 from raftchaos.model.state.events import Event
 
 _MAX_EVENTS: Final = 10_000
-"""The number of buffered events, which limits how far back an event stream can be resumed."""
+"""The maximum number of buffered events, which limits how far back a client can resume an event stream."""
 _LAST_EVENT_NUMBER: Final = 2**31 - 1
+"""An event number higher than any real one. A position with this number follows all events of its command."""
 
 Subscriber = Callable[[Event], None]
 
@@ -29,7 +30,7 @@ class EventLog:
 
     @property
     def last_dropped_position(self) -> tuple[int, int]:
-        """The position of the newest event that is no longer buffered, or (0, 0) if none is missing."""
+        """The position of the newest event that was dropped from the buffer, or (0, 0) if none has been dropped."""
         return self._last_dropped_position
 
     @property
@@ -38,9 +39,10 @@ class EventLog:
         return (self._events[-1].index, self._events[-1].number) if self._events else self._last_dropped_position
 
     def after(self, index: int, number: int) -> list[Event]:
-        """Return the buffered events after this position, oldest first.
+        """Return the buffered events after the position (`index`, `number`), oldest first.
 
-        Some events are missing if the position precedes `last_dropped_position`.
+        If that position precedes `last_dropped_position`, the result is incomplete, because later events have been
+        dropped.
         """
         newer_events: list[Event] = []
         for event in reversed(self._events):
@@ -79,6 +81,6 @@ class EventLog:
         return errors
 
     def reset(self, index: int) -> None:
-        """Clear the buffer after restoring a snapshot at `index`. All events up to that index count as dropped."""
+        """Clear the buffer after a snapshot was restored. All events up to its log `index` count as dropped."""
         self._events.clear()
         self._last_dropped_position = (index, _LAST_EVENT_NUMBER)
