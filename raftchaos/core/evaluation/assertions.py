@@ -55,7 +55,7 @@ _UNKNOWN = "unknown"
 class AssertionEvaluator:
     """Collects the samples for the assertions of one task, and evaluates them."""
 
-    def __init__(self, orchestration: ResolvedOrchestration, submitted_ms: int) -> None:
+    def __init__(self, orchestration: ResolvedOrchestration, started_ms: int) -> None:
         self._assertions = orchestration.assertions
         probe_indexes = {probe.name: index for index, probe in enumerate(orchestration.steady_state)}
         self._transitions = {
@@ -64,9 +64,9 @@ class AssertionEvaluator:
             if assertion.kind is AssertionKind.DETECTS
         }
         self._probe_indexes = probe_indexes
-        # If the task has a load, ignore the traffic from before the task's submission. That traffic lacks the load's
+        # If the task has a load, ignore the traffic from before the task started. That traffic lacks the load's
         # requests, so it is not comparable.
-        rates_since_ms = submitted_ms if orchestration.load else 0
+        rates_since_ms = started_ms if orchestration.load else 0
         self._request_rates = {
             index: RequestRateSeries(assertion.subject, rates_since_ms)
             for index, assertion in enumerate(self._assertions)

@@ -192,7 +192,7 @@ class _TaskMonitor:
             series_for(probe, partial(objectives_for, probe, allowed_error_shares.get(probe.name), alpha))
             for probe in orchestration.steady_state
         ]
-        self.assertions = AssertionEvaluator(orchestration, task.submitted_ms)
+        self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.phase_and_start = current_phase(task, ())
         self.first_fault_ms = MAX_INT64
         self.one_shot_window = window_since_one_shot(task, ())

@@ -113,7 +113,7 @@ def test_retry_amplification_compares_the_request_rate_with_the_baseline(retries
 def test_the_traffic_of_an_earlier_experiment_is_not_part_of_the_baseline_of_a_load() -> None:
     load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=20.0))
     assertion = ResolvedAssertion(AssertionKind.AMPLIFICATION, 2.5, "web")
-    evaluator = AssertionEvaluator(orchestration(load=(load,), assertions=(assertion,)), submitted_ms=20_000)
+    evaluator = AssertionEvaluator(orchestration(load=(load,), assertions=(assertion,)), started_ms=20_000)
     earlier_load = [20] * 10
     pause = [0] * 12
     own_load = [20] * 8
