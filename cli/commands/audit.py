@@ -58,7 +58,7 @@ def show_trail(limit: int, after: int | None, peers: str, output: str) -> None:
         timestamp = format_utc(line.wall_ms / 1000)
         outcome_text = outcome.code if outcome.code == "ok" else f"{outcome.code}: {outcome.error}"
         caller_text = f"{caller.name} ({caller.role})"
-        auth_method = caller.way
+        auth_method = caller.auth_method
         origin = " ".join(part for part in (caller.address, auth_method) if part)
         rows.add_row(
             str(line.index),

@@ -81,7 +81,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    2,
+    3,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
@@ -95,7 +95,7 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 """The emergency stops (halts) that the peer obeys."""
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
-TASK_REPORT: Final = Format("task-report", 2, "move the folder away; old reports then lack this node's observations")
+TASK_REPORT: Final = Format("task-report", 3, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
 """The record of how to revert each fault.
@@ -107,7 +107,7 @@ RAFT_LOG: Final = Format("log", 2, _REJOIN)
 """The Raft log. Its version also covers the payloads of the entries, apart from the commands inside them."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
-BACKUP: Final = Format("backup", 3, "take a new backup from a cluster that runs this build")
+BACKUP: Final = Format("backup", 4, "take a new backup from a cluster that runs this build")
 
 DATA_DIRECTORY_FILES: Final = {
     "identity.msgpack": DATA_DIRECTORY,

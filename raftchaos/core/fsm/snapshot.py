@@ -32,7 +32,7 @@ from raftchaos.records.record import pack as pack_record
 from raftchaos.records.record import unpack as unpack_record
 
 MAGIC: Final = "raftchaos-state"
-VERSION: Final = 3
+VERSION: Final = 4
 """The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
 
 _Counts = dict[str, Count]

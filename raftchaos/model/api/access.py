@@ -167,7 +167,7 @@ class AuditCaller(ApiObject, frozen=True):
     name: str
     role: str
     address: str
-    way: str
+    auth_method: str
     """The authentication method, such as `socket`, `token:ID` or `certificate:ID`."""
 
 

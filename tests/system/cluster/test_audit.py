@@ -29,7 +29,7 @@ def test_the_trail_is_the_same_on_all_peers(tmp_path: Path) -> None:
         assert [line["outcome"]["code"] for line in original_trail] == ["ok", "not-found"]
         assert original_trail[0]["fields"] == {"name": "node-1", "drained": True}
         assert (
-            original_trail[0]["by"]["way"],
+            original_trail[0]["by"]["authMethod"],
             original_trail[0]["by"]["role"],
             bool(original_trail[0]["by"]["name"]),
         ) == (

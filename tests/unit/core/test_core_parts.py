@@ -24,7 +24,13 @@ from raftchaos.core.planning import admission, capability, targeting
 from raftchaos.core.planning.modes import is_offer_expired
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.reasons.base import NameSample
-from raftchaos.model.reasons.execution import ContinuedWithoutNodes, FaultTouchedNothing, NoNodeMatched, StepIncomplete
+from raftchaos.model.reasons.execution import (
+    CancelRequested,
+    ContinuedWithoutNodes,
+    FaultTouchedNothing,
+    NoNodeMatched,
+    StepIncomplete,
+)
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import NotCheckedDuringFaults, SearchExposure
 from raftchaos.model.state.evaluation import Evaluation
@@ -165,7 +171,11 @@ def _largest_notice(index: int) -> Notice:
     run = str(RunId(task, 1, 199, name, 99_999))
     names = tuple(f"{number}".rjust(limits.MAX_NAME_LENGTH, "r") for number in range(limits.MAX_NOTIFIERS))
     reason = "r" * limits.MAX_NOTICE_REASON_BYTES
-    return Notice(f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names)
+    # A real notice has either a reason or an explanation, so one with both is an upper bound.
+    explanation = Explanation.of(None, CancelRequested("r" * limits.MAX_NOTICE_EXPLANATION_BYTES))
+    return Notice(
+        f"{2**60}-{index}", "revertFailed", 2**60, task, run, name, "revertFailed", "", reason, name, names, explanation
+    )
 
 
 def _largest_access() -> Access:

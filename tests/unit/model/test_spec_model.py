@@ -92,5 +92,5 @@ def test_a_field_without_a_description_is_refused() -> None:
     class Undescribed(SpecModel):
         name: str
 
-    with pytest.raises(TypeError, match=r"Silent\.name needs a description"):
+    with pytest.raises(TypeError, match=r"Undescribed\.name needs a description"):
         document_fields(Undescribed)
