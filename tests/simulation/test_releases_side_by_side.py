@@ -43,7 +43,7 @@ def until(cluster: Cluster, condition: Any) -> None:
 
 def peer_on(cluster: Cluster, name: str = LEADER) -> PeerProcess:
     """Return the main process of a machine."""
-    process = cluster.machines[name].peer_on
+    process = cluster.machines[name].main
     assert process is not None
     return process
 

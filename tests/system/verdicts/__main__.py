@@ -61,7 +61,7 @@ def _describe(entry: Entry, played: EntryResult, is_right: bool, omissions: Iter
     yield f"right is {' or '.join(sorted(entry.right))}, found {played.verdict} after {played.seconds:.0f} s"
     yield played.line
     yield (
-        f"customers: {played.bad} of {played.asked} answers wrong, {played.wrong:.0%} from the first to the last of "
+        f"customers: {played.bad} of {played.requests} answers wrong, {played.wrong:.0%} from the first to the last of "
         f"them, nobody served for {played.outage:.1f} s (to expect: {entry.wrong:.0%}, {entry.outage:g} s)"
     )
     yield from (f"the last line does not tell {omission}" for omission in omissions)

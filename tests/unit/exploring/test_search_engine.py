@@ -138,7 +138,7 @@ def test_participants_are_a_share_of_all_requests_and_of_each_endpoint() -> None
 
 def test_several_nodes_and_lost_messages_change_nothing() -> None:
     shop = SimulatedShop(CALLS, ENDPOINTS)
-    findings = run_search(shop, 100, {"entries": 2, "apart": True, "loss": 0.05})
+    findings = run_search(shop, 100, {"entries": 2, "separate_backend": True, "loss": 0.05})
     assert (findings.ending, weak_spot_names(shop, findings)) == (ExplorationEndReason.SETTLED, SINGLES | PAIRS)
 
 
