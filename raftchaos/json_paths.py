@@ -14,7 +14,10 @@ from raftchaos.safe_regex import search, validate_regex
 
 
 class _RegexFunction(FilterFunction):
-    """The filter functions `match` and `search`, implemented with RE2 because the library's engine backtracks."""
+    """The JSONPath filter functions `match` and `search`, implemented with RE2.
+
+    They replace the versions in the `jsonpath` library, whose backtracking engine can take exponential time.
+    """
 
     arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]  # noqa: RUF012 - the base class declares it this way
     return_type = ExpressionType.LOGICAL
@@ -23,6 +26,8 @@ class _RegexFunction(FilterFunction):
         self._full_match = full_match
 
     def __call__(self, value: object, pattern: object) -> bool:
+        """Return whether `value` matches `pattern`. A non-string argument or an invalid pattern gives False."""
+        # `validate_regex` returns an error message if the pattern is invalid.
         if not (isinstance(value, str) and isinstance(pattern, str)) or validate_regex(pattern):
             return False  # The RFC requires false rather than an error.
         return search(pattern, value, full_match=self._full_match)
@@ -48,6 +53,6 @@ def find_all(path: str, data: Any) -> list[Any]:
     """Return all values that a valid JSONPath selects.
 
     Raises:
-        TextTooLongError: A string is too long for a regular expression in the path.
+        TextTooLongError: A string in `data` is too long to be matched against a regular expression in the path.
     """
     return list(_ENVIRONMENT.findall(path, data))

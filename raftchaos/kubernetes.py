@@ -1,7 +1,8 @@
-"""A minimal client for the Kubernetes API server, which authenticates with the pod's service account.
+"""A minimal Kubernetes API client that authenticates with the pod's service account.
 
-Every request goes through `Kubernetes.request` and is sent exactly once. The client blocks and uses only the standard
-library, so that the watchdog process that reverts faults can use it. Asynchronous code calls the client in a thread.
+Every request goes through `Kubernetes.request` and is never retried. The client is synchronous and uses only the
+standard library, so that raftchaos's watchdog process can use it to revert faults. Asynchronous code calls the client
+in a thread.
 """
 
 from __future__ import annotations
@@ -27,9 +28,9 @@ HTTP_NOT_FOUND: Final = 404
 """The HTTP status for a resource that does not exist."""
 JSON_PATCH: Final = "application/json-patch+json"
 NODE_LABEL: Final = "kubernetes-node"
-"""The label with which a raftchaos server names the Kubernetes node that it runs on."""
+"""The label on a raftchaos server whose value is the name of the Kubernetes node that the server runs on."""
 CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
-"""The annotation with which a namespace, a pod or a node opts in to faults when it is set to `enabled`."""
+"""The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
 
@@ -87,7 +88,8 @@ def controller_of(metadata: Json) -> tuple[str, str]:
 def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
     """Build a SubjectAccessReview that checks whether a user may create ChaosOrchestrations in a namespace.
 
-    An empty namespace stands for all namespaces. Faults on nodes require the permission in all of them.
+    A ChaosOrchestration is the resource that describes an experiment. An empty `namespace` stands for all namespaces. A
+    user needs the permission in all namespaces to inject faults into a Kubernetes node.
     """
     attributes = {"verb": "create", "group": "raftchaos.io", "resource": "chaosorchestrations", "namespace": namespace}
     user = {
@@ -143,7 +145,7 @@ class Kubernetes:
     account_dir: Path | None = SERVICE_ACCOUNT
     """The service account's directory. None disables TLS and the token, for use with `kubectl proxy`."""
     timeout: float = _TIMEOUT_SECONDS
-    """The seconds to wait for a response."""
+    """The time to wait for a response, in seconds."""
     max_response_bytes: int = _MAX_RESPONSE_BYTES
 
     def get(self, path: str) -> Json:

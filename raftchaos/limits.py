@@ -1,10 +1,10 @@
 """Limits, timeouts and intervals that several modules or their tests share.
 
 A constant that only one module needs is defined in that module. Times are in seconds unless the name gives another
-unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` bound a string.
+unit. Names that end in `_BYTES` are sizes, and names that end in `_LENGTH` are string lengths.
 
 - A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A peer has a *main process* and
-  several child processes.
+  several child processes. One of these, the *proxy process*, runs all of the peer's proxies.
 - A *task* is a submitted experiment, and a *run* is one step of a task on one node.
 - A node keeps faults active only while it holds a *lease*, a short-lived permission from the Raft leader.
 - The *reaper* is the watchdog process that reverts faults, using the records in the *undo journal*.
@@ -25,44 +25,50 @@ PING_INTERVAL: Final = 0.5
 LEASE_SECONDS: Final = 3.0
 """The length of a lease. It exceeds the longest period without a leader plus two ping intervals."""
 REVERT_BUDGET: Final = 2.0
-"""The time allowed for reverting faults. No fault's declared revert time plus REVERT_SLACK may exceed it."""
+"""The time allowed for reverting faults. Each fault's declared revert time plus REVERT_SLACK must fit into it."""
 REVERT_SLACK: Final = 0.5
 """The allowance for a revert that starts late."""
 TOXIPROXY_LEASE: Final = 3.0
-"""A fault set through the toxiproxy API ends this long after the main process freezes or is killed."""
+"""The lease on faults set through the toxiproxy API. They end this long after the main process hangs or is killed."""
 CLOCK_DRIFT_FACTOR: Final = 1.03
 """The allowance for two clocks that each drift by 1%, with a small margin."""
 NODE_FAILURE_TIMEOUT: Final = (LEASE_SECONDS + REVERT_BUDGET) * CLOCK_DRIFT_FACTOR
-"""After this time, a silent node's lease has expired and its faults are reverted."""
+"""A silent node is declared failed after this time. By then, its lease has expired and its faults are reverted."""
 MAX_RUN_OVERRUN: Final = 20.0
 """A node gets no more leases once one of its runs exceeds its duration by this time."""
 OFFER_TIMEOUT: Final = 8.0
-"""A planned run is skipped if no node has asked to start it within this time."""
+"""The time for which the leader offers a planned run. The run is skipped if no node asks to start it by then."""
 REVERT_FAILURE_TIMEOUT: Final = 60.0
 """A run becomes `revertFailed` if its revert keeps failing for this long."""
 REAPER_LOCK_TIMEOUT: Final = 0.3
 """The reaper kills the main process if it cannot lock the undo journal within this time."""
 MAX_OPEN_PINGS: Final = 40
-"""The maximum number of unanswered pings that a node remembers. This covers 20 s."""
+"""The maximum number of unanswered pings that a node remembers. A node sends this many in 20 s."""
 MAX_PENDING_PONGS: Final = 12
-"""The maximum number of ping replies that a node holds until it has applied their commit index. This covers 6 s."""
+"""The maximum number of pongs (replies to pings) that wait on a node. A node receives this many in 6 s.
+
+Each pong carries a commit index, and waits until the node has applied the Raft log up to that index.
+"""
 LEADER_TICK_INTERVAL: Final = 0.1
 """The leader checks the nodes and plans new runs at least this often."""
 PROPOSAL_RETRY_DELAY: Final = 1.0
 """The leader proposes a command again if the first proposal has had no effect after this time."""
 HEALTH_SAMPLE_SECONDS: Final = 5.0
-"""The time that one health sample of a node covers. It is long enough even at a few requests per second."""
+"""The period that one health sample of a node covers. A few requests per second are enough for a useful sample."""
 MAX_HEALTH_SAMPLES: Final = 12
-"""Health samples are kept for one minute."""
+"""The maximum number of health samples that a node keeps. Together, they cover one minute."""
 LATE_REQUEST_SECONDS: Final = 5.0
 """An open request counts as late after this time without any response."""
 MAX_DEGRADED_REASONS: Final = 8
 """The number of reasons that one node can give for being degraded."""
 MAX_DEGRADED_REASON_BYTES: Final = 120
 MAX_NODE_PROBLEMS: Final = 3
-"""The maximum number of recent problems that are remembered per node. A verdict looks back only a minute or two."""
+"""The maximum number of recent problems that are remembered per node.
+
+A few are enough, because a task's verdict depends only on the problems of the last minute or two.
+"""
 OLD_REAPER_POLL_INTERVAL: Final = 0.1
-"""A starting peer checks this often whether the previous reaper has exited."""
+"""A starting peer checks this often whether the reaper from its previous start has exited."""
 
 # ---- the replicated state
 
@@ -73,7 +79,7 @@ MAX_FINISHED_TASK_BYTES: Final = 4 * 1024
 MAX_TASK_SERVICES: Final = 16
 """The maximum number of services that a finished task lists."""
 MAX_RETIRED_TASK_IDS: Final = 50_000
-"""The number of task ids that are remembered, as hashes, after their tasks have left the history."""
+"""The maximum number of ids of tasks that have been evicted from the history. The ids are stored as hashes."""
 MAX_DEDUP_REQUESTS: Final = 10_000
 """The maximum number of request ids whose results are kept, so that a retry gets the same result."""
 MAX_SNAPSHOT_BYTES: Final = 8 * 1024 * 1024
@@ -102,7 +108,7 @@ MAX_RUN_TARGETS: Final = 200
 MAX_TASK_REASONS_BYTES: Final = 768
 """The maximum encoded size of a task's reasons. It leaves space for a caller's message of MAX_REASON_LENGTH."""
 MAX_SERVICE_REASON_BYTES: Final = 400
-"""The maximum encoded size of each reason in the evaluation of a service."""
+"""The maximum encoded size of each reason that a task records when it evaluates the service under test."""
 MAX_RUN_REASON_BYTES: Final = 96
 MAX_EFFECT_COUNTERS: Final = 12
 """The maximum number of counters that one fault reports."""
@@ -110,20 +116,23 @@ MAX_EFFECT_NAME_LENGTH: Final = 16
 MAX_RETARGETS: Final = 5
 """The maximum number of times that a run switches from lost targets to their replacements."""
 MAX_PAUSED_RUNS: Final = 32
-"""The maximum number of a task's runs that pauses may interrupt. A task with more targets may have one per target."""
+"""The maximum number of a task's runs that may be interrupted by pausing the task.
+
+If the task has more target nodes than this, the number of target nodes is the limit instead.
+"""
 MAX_RESULT_TEXT_LENGTH: Final = 1_024
 """The maximum length of the error message in the result of a command."""
 
 
-# ---- notices, logs and the audit trail
+# ---- notices (notifications to external receivers), logs and the audit trail
 
 MAX_PENDING_NOTICES: Final = 256
 """Beyond this many undelivered notices, the oldest is dropped and counted."""
 MAX_NOTICE_REASON_BYTES: Final = 256
 MAX_NOTICE_EXPLANATION_BYTES: Final = 512
-"""The encoded size of the reasons in the notice of a verdict."""
+"""The maximum encoded size of the reasons in a notice that announces a task's verdict."""
 MAX_NOTIFIERS: Final = 8
-"""The maximum number of receivers with distinct names in one cluster."""
+"""The maximum number of distinctly named receivers of notices in one cluster."""
 NOTICE_TIMEOUT: Final = 10.0
 """The time for one attempt to deliver a notice."""
 NOTICE_RETRY_DELAY: Final = 1.0
@@ -131,13 +140,16 @@ NOTICE_RETRY_DELAY: Final = 1.0
 MAX_BUFFERED_LOG_LINES: Final = 100
 """The maximum number of log lines of the proxy process that the main process has not yet collected."""
 MAX_QUEUED_LOG_LINES: Final = 10_000
-"""The maximum number of log lines that wait for a stalled disk. Further lines are dropped and counted."""
+"""The maximum number of log lines queued for writing to a stalled disk. Further lines are dropped and counted."""
 MAX_LOG_LINE_LENGTH: Final = 4 * 1024
 """The maximum length of one line that the proxy process buffers."""
 MAX_AUDIT_FILE_BYTES: Final = 8 * 1024 * 1024
-"""The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 when compressed."""
+"""The maximum size of one audit file. A line takes about 400 bytes, or 60 to 110 bytes when compressed."""
 MAX_AUDIT_FILES: Final = 120
-"""This many files hold two weeks at two commands per second, which is 130 to 230 MiB when compressed."""
+"""The maximum number of audit files.
+
+At two commands per second, they cover two weeks and take 130 to 230 MiB when compressed.
+"""
 MAX_QUEUED_AUDIT_RECORDS: Final = 32_768
 """The maximum number of records that wait for the disk. Each takes about 300 bytes."""
 MAX_AUDIT_BATCH_LINES: Final = 1_000
@@ -147,13 +159,19 @@ MAX_AUDIT_BATCH_LINES: Final = 1_000
 MAX_CALLER_LENGTH: Final = 300
 """The maximum length of the name or the address of a caller."""
 MAX_API_TOKENS: Final = 200
-"""The maximum number of unexpired API tokens. As many expired ones are kept, in case the clock is wrong."""
+"""The maximum number of unexpired API tokens.
+
+Up to the same number of expired tokens is kept, in case they only appear expired because the clock is wrong.
+"""
 MAX_JOIN_TOKENS: Final = 64
-"""Join tokens are counted in the same way as API tokens."""
+"""The maximum number of unexpired join tokens. Up to the same number of expired ones is kept."""
 MAX_TOKEN_LIFETIME: Final = 366 * 24 * 3600.0
 JOIN_TOKEN_LIFETIME: Final = 3600.0
 MAX_REVOKED_DIRECTORIES: Final = 1_000
-"""The maximum number of remembered data directories of removed nodes. Beyond this, the oldest is forgotten."""
+"""The maximum number of revoked data directory ids. Beyond this, the oldest is forgotten.
+
+The id of a node's data directory is revoked when the node is removed from the cluster.
+"""
 MAX_PEM_LENGTH: Final = 4 * 1024
 """The maximum length of a CA certificate in PEM, which is also the longest string in a message between peers."""
 
@@ -165,9 +183,9 @@ MAX_DOCUMENT_DEPTH: Final = 32
 MAX_STEPS: Final = 200
 MAX_ROLLOUT_STAGES: Final = 20
 MAX_ITERATIONS: Final = 1_000
-"""The maximum number of iterations of all steps together.
+"""The maximum number of times that an experiment runs its sequence of steps.
 
-The space for runs in the replicated state is usually the tighter limit.
+In practice, the space that the runs take in the replicated state usually limits the iterations first.
 """
 MAX_NAME_LENGTH: Final = 63
 """Names are DNS labels, so that they are valid in Kubernetes too."""
@@ -178,9 +196,9 @@ MAX_LABELS: Final = 64
 MAX_PROXIES: Final = 200
 MAX_PROXY_NAME_LENGTH: Final = 63
 MAX_TOXICS: Final = 500
-"""The toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.
+"""The maximum number of toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.
 
-All faults of a proxy process must fit into one control frame.
+The limit exists because all faults of a proxy process must fit into MAX_CONTROL_FRAME_BYTES.
 """
 MAX_TOXIC_NAME_LENGTH: Final = 128
 MAX_EVENT_STREAMS: Final = 64
@@ -192,7 +210,7 @@ MAX_LABEL_LENGTH: Final = 128
 """The maximum length of the key or the value of a label."""
 MAX_STEP_RETRIES: Final = 10
 MAX_PROBLEMS_SHOWN: Final = 50
-"""A message lists this many problems of a document and only counts the rest."""
+"""An error message lists at most this many problems of a document, followed by the number of remaining ones."""
 MAX_SCENARIO_FAULTS: Final = 16
 MAX_PROBES: Final = 32
 """The maximum number of probes of one experiment."""
@@ -207,11 +225,11 @@ MAX_EXPRESSIONS: Final = 100
 MAX_FAULT_DELAY_MS: Final = 600_000.0
 """The longest delay that a fault may add. Ten minutes is longer than any client's timeout."""
 MAX_MATCH_LENGTH: Final = 256
-"""The maximum length of one pattern of a matcher."""
+"""The maximum length of one pattern in a matcher, which selects the requests that a fault affects."""
 MAX_MATCH_VALUES: Final = 64
 """The maximum number of values in one field of a matcher. Each is compared with every request."""
 MAX_TRAFFIC_BYTES: Final = 1 << 40
-"""A limit on traffic or bandwidth can be at most 1 TiB."""
+"""The largest byte count (1 TiB) that a fault may set as a limit on total traffic or on traffic per second."""
 MAX_CORRUPTION_RATIO: Final = 0.1
 """The maximum fraction of bytes that a fault may change. More would take the proxy's time away from other streams."""
 MAX_HEADER_LENGTH: Final = 1_024
@@ -225,7 +243,7 @@ MAX_FAULT_SPACE_BYTES: Final = 2**50
 MIN_FREE_MEMORY_BYTES: Final = 256 * 1024 * 1024
 """Faults leave this much memory available, or 5% of the total if that is more."""
 RESERVED_PROCESSES: Final = 64
-"""The processes and threads that a stressor leaves for the peer and the machine."""
+"""The number of processes and threads that a stress fault leaves available for the peer and other programs."""
 IO_STRESS_FILE_BYTES: Final = 64 * 1024 * 1024
 """The size of the file that each disk stress process uses."""
 
@@ -242,13 +260,18 @@ HANDSHAKE_TIMEOUT: Final = 5.0
 MAX_OPEN_HANDSHAKES: Final = 64
 """The maximum number of connections that have not yet identified themselves."""
 WRITE_TIMEOUT: Final = 1.8
-"""The time that a write waits for a quorum. It lets a failed write get its response within two seconds."""
+"""The time that a write to the Raft log waits for a quorum.
+
+It is short enough that the caller learns of a failed write within two seconds.
+"""
 MAX_VOTERS: Final = 7
-"""Seven voters tolerate the loss of three, and more would only slow down every write. Further peers become
-observers.
+"""The maximum number of peers that vote in Raft elections.
+
+Seven voters tolerate the loss of three, and more would only slow down every write. Further peers become observers,
+which only receive the log.
 """
 MAX_OBSERVER_MESSAGE_RATE: Final = 2_000
-"""The messages per second that a leader sends to all observers together. Each takes about 50 µs."""
+"""The maximum number of messages per second from the leader to all observers. Each takes about 50 µs to send."""
 LOG_ENTRIES_BEFORE_SNAPSHOT: Final = 20_000
 LOG_BYTES_BEFORE_SNAPSHOT: Final = 16 * 1024 * 1024
 
@@ -261,7 +284,7 @@ PROXY_BUFFER_BYTES: Final = 256 * 1024
 SPLICE_TRIGGER_BYTES: Final = 128 * 1024
 """A single read of this size indicates a bulk transfer, which the kernel may then move with splice(2)."""
 MIN_SPLICE_BYTES: Final = 1024 * 1024
-"""Splicing pays off only if this much is still to come."""
+"""splice(2) is worth using only if at least this many bytes remain to be relayed."""
 MAX_HTTP_HEAD_BYTES: Final = 64 * 1024
 MAX_CONTROL_FRAME_BYTES: Final = 1024 * 1024
 PROXY_BACKLOG: Final = 1_024
@@ -269,16 +292,22 @@ PROXY_BACKLOG: Final = 1_024
 PROXY_ACCEPT_BATCH: Final = 16
 """The maximum number of connections accepted per iteration of the event loop.
 
-With only one per iteration, 1000 new connections would wait 10 s behind the busy ones.
+Busy connections make each iteration slow. At one accept per iteration, accepting 1000 connections would take 10 s.
 """
 PROXY_CONNECT_TIMEOUT: Final = 10.0
-"""An upstream counts as down unless it accepts within this time. SYNs are sent at 0, 1, 3 and 7 s."""
+"""An upstream counts as down unless it accepts a connection within this time.
+
+This allows for four TCP SYN packets, which the kernel sends at 0, 1, 3 and 7 s.
+"""
 HAPPY_EYEBALLS_DELAY: Final = 0.25
 """If an address does not respond within this time, the next one is tried in parallel (RFC 8305)."""
 MAX_DELAYED_BYTES: Final = 8 * 1024 * 1024
-"""A fault may hold back this much in one direction, which is 100 ms at 80 MB/s."""
+"""The most data that a fault may hold back in one direction of a connection. At 80 MB/s, this is a 100 ms delay."""
 MAX_TOTAL_DELAYED_BYTES: Final = 128 * 1024 * 1024
-"""The total over all connections. Beyond it, each connection gets only PROXY_BUFFER_BYTES."""
+"""The most data that faults may hold back in all connections together.
+
+Beyond this, the limit for each connection drops to PROXY_BUFFER_BYTES.
+"""
 MAX_SHAPED_BYTES: Final = 64 * 1024
 """The buffer of a fault that slows or stops a stream. It is small, so that the sender gets backpressure."""
 MAX_PIPELINED_REQUESTS: Final = 1_024
@@ -286,7 +315,7 @@ MAX_PIPELINED_REQUESTS: Final = 1_024
 MAX_HTTP2_STREAMS: Final = 1_024
 """The maximum number of open streams that are tracked per connection."""
 MAX_REWRITE_BYTES: Final = 4 * 1024 * 1024
-"""The largest message that is buffered for rewriting. It is enough for 16,384 Redis slot ranges."""
+"""The largest message that is buffered for rewriting. A Redis reply that lists 16,384 slot ranges fits into it."""
 PROXY_LINGER_SECONDS: Final = 2.0
 """After the last response, the client has this long to close the connection first."""
 TLS_SHUTDOWN_TIMEOUT: Final = 60.0
@@ -294,13 +323,19 @@ TLS_SHUTDOWN_TIMEOUT: Final = 60.0
 TLS_PASSTHROUGH_SECONDS: Final = 60.0
 """After a client rejects a proxy's certificate, its traffic is relayed undecrypted for this long."""
 MAX_TLS_CLIENT_KINDS: Final = 256
-"""The number of client kinds for which a proxy remembers whether they trust its certificate."""
+"""The maximum number of client kinds that a proxy remembers as accepting, or as rejecting, its certificate.
+
+A client kind is the combination of an IP address and a TLS fingerprint.
+"""
 PROXY_ORPHAN_TIMEOUT: Final = 600.0
 """A proxy process exits after this long without a main process."""
 MAX_RETAINED_EFFECTS: Final = 1_000
-"""The maximum number of finished runs whose counters the proxy process still keeps."""
+"""The maximum number of finished runs whose effects (the counters of their faults) the proxy process still keeps."""
 CONTROL_CALL_TIMEOUT: Final = 5.0
-"""The time for one call over a control socket, and for receiving the rest of a partly read frame."""
+"""The time for one call over a control socket, which connects the main process to the proxy process.
+
+The same limit applies to receiving the rest of a partly read frame.
+"""
 CONTROL_PING_INTERVAL: Final = 1.0
 """The main process checks this often whether the proxy process responds."""
 CONTROL_BUSY_TIMEOUT: Final = 30.0
@@ -312,7 +347,7 @@ CONTROL_RETRY_DELAY: Final = 0.02
 MAX_CONTROL_FDS: Final = 253
 """The maximum number of file descriptors that the kernel passes in one message (SCM_MAX_FD).
 
-This exceeds MAX_PROXIES.
+This exceeds MAX_PROXIES, so one message can carry a descriptor for every proxy.
 """
 
 # ---- HTTP API
@@ -333,7 +368,7 @@ VALIDATION_CPU_SECONDS: Final = 3
 VALIDATION_TIMEOUT: Final = 30.0
 """The wall-clock time for validating one document on a busy machine."""
 VALIDATION_MEMORY_BYTES: Final = 512 * 1024 * 1024
-"""The memory of a process that validates documents."""
+"""The memory limit of a process that validates documents."""
 VALIDATION_QUEUE_TIMEOUT: Final = 5.0
 """A document waits at most this long for the same caller's earlier documents to be validated."""
 HTTP_BODY_TIMEOUT: Final = 20.0
@@ -350,7 +385,10 @@ SSE_WRITE_TIMEOUT: Final = 20.0
 MAX_TASK_SERIES: Final = 100
 """The maximum number of finished tasks that still have their own series in the metrics."""
 MAX_OPERATION_NAMES: Final = 50
-"""The maximum number of names of commands and queries that are counted separately. The rest share one counter."""
+"""The maximum number of distinct database or broker operations that are counted separately.
+
+The rest share one counter.
+"""
 MAX_ENDPOINT_SERIES: Final = 20
 """The maximum number of endpoints that have their own series in the metrics. The rest share one series."""
 MAX_TASK_ID_LENGTH: Final = 80
@@ -359,11 +397,17 @@ MAX_TASK_ID_LENGTH: Final = 80
 # ---- runs on a node
 
 INJECT_TIMEOUT: Final = 2.0
-"""The time to inject all faults of a run. It ends early if the lease expires."""
+"""The time to inject all faults of a run. Less time is available if the node's lease expires sooner."""
 CAPABILITY_TIMEOUT: Final = 2.5
-"""Target nodes report within this time whether they can run a task. A client waits WRITE_TIMEOUT longer."""
+"""The time for the target nodes to report whether they can run a task.
+
+The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
+"""
 NODE_RECOVERY_TIMEOUT: Final = 3.0
-"""Degraded nodes that a task targets by name have this long to recover. A client waits WRITE_TIMEOUT longer."""
+"""The time for degraded nodes to recover when a submitted task targets them by name.
+
+The task is written to the Raft log afterward, so the submitting client may wait this long plus WRITE_TIMEOUT.
+"""
 CAPABILITY_POLL_INTERVAL: Final = 0.25
 """During a capability check, the peer polls this often whether a target node is reachable or down."""
 OBSERVE_TIMEOUT: Final = 2.0
@@ -377,33 +421,42 @@ MAX_TARGET_LOOKUPS: Final = 4
 TARGET_LOOKUP_TIMEOUT: Final = 10.0
 """A slower lookup counts as hung, for example on a file system whose server is gone."""
 MIN_LEASE_TO_INJECT: Final = 0.5
-"""An injection needs this much of the lease to remain. Otherwise the reaper might find the main process still
-injecting.
+"""A node starts an injection only if more than this much of its lease remains.
+
+Otherwise, the main process might still be injecting when the lease expires and the reaper starts to revert.
 """
 UNDO_WRITE_TIMEOUT: Final = 1.0
 """A revert that cannot be written to the undo journal within this time counts as not done."""
 MAX_RUN_ACTIONS: Final = 32
 """The maximum number of concurrent injections, reverts and reports on one node."""
 START_REQUEST_INTERVAL: Final = 2.0
-"""A waiting node repeats its request to start a run this often. OFFER_TIMEOUT allows for one lost request."""
+"""The interval at which a node repeats its request to start a run.
+
+It is short enough that a node can retry a lost request within OFFER_TIMEOUT.
+"""
 MAX_OFFER_JITTER: Final = 0.5
 """The longest delay before a node asks to start a planned run. The actual delay depends on the node and the run."""
 REVERT_HANG_TIMEOUT: Final = 2 * REVERT_BUDGET
 """A revert that has not returned after this time counts as hung."""
 MAX_REVERT_RETRY_DELAY: Final = 5.0
 MAX_LOCAL_HALTS: Final = 64
-"""The maximum number of halts that a peer keeps on disk until they reach the log."""
+"""The maximum number of halts that a peer keeps on disk until they reach the Raft log."""
 HALT_COMMIT_TIMEOUT: Final = 5.0
 """After a node has stopped a run because of a halt, it waits this long for the halt to reach the Raft log."""
 SHUTDOWN_TIMEOUT: Final = 25
-"""A peer exits within this many whole seconds, even if something hangs. Both systemd and Kubernetes allow 30 s."""
+"""A stopping peer exits within this time, even if something hangs. The value must be an integer.
+
+It is below the 30 s that both systemd and Kubernetes allow.
+"""
 
 # ---- readiness
 
 MAX_LOOP_LAG: Final = 1.0
 """A node is degraded if its event loop lags by more than this on average."""
 MAX_DISK_SYNC_SECONDS: Final = 0.5
-"""A node with a slower fsync is degraded: a vote takes two synced writes, and peers wait only 1.2 s for each other.
+"""A node is degraded if its fsync takes longer than this.
+
+A Raft vote needs two synced writes, and would risk missing the 1.2 s for which peers wait for each other.
 """
 MIN_FREE_DISK_BYTES: Final = 64 * 1024 * 1024
 """A node with less free space is degraded."""
@@ -417,18 +470,17 @@ HANDOVER_TIMEOUT: Final = 1.0
 MAX_EVENT_NAME_LENGTH: Final = 256
 """The maximum length of any name by which events are counted, such as an endpoint or a node."""
 MAX_EVENT_TYPES: Final = 31
-"""The maximum number of event types that are counted separately. The rest share one counter.
-
-The next two limits do the same for endpoints and statuses.
-"""
+"""The maximum number of event types that are counted separately. The rest share one counter."""
 MAX_EVENT_ENDPOINTS: Final = 200
+"""The maximum number of endpoints whose events are counted separately. The rest share one counter."""
 MAX_EVENT_STATUSES: Final = 31
+"""The maximum number of statuses whose events are counted separately. The rest share one counter."""
 EVENT_NAME_IDLE_TIMEOUT: Final = 3600.0
-"""A name that has had no events for this long can be evicted for another."""
+"""A name that has had no events for this long can lose its separate counter to a new name."""
 MAX_LATENCY_ENDPOINTS: Final = 20
-"""The number of endpoints whose latencies are kept, busiest first. More histograms would not fit into memory."""
+"""The number of endpoints that get a latency histogram. The busiest are chosen; more would not fit into memory."""
 MAX_EVENT_CLOCK_SKEW: Final = 300.0
-"""An event that lies further in the future comes from a wrong clock."""
+"""If an event's timestamp is more than this far in the future, the clock that produced it is assumed to be wrong."""
 MAX_BUCKET_BYTES: Final = 512 * 1024
 """The maximum size of a traffic bucket. One with 200 endpoints of 100 requests each takes 40 KiB."""
 MAX_QUEUED_BUCKETS: Final = 120
@@ -446,7 +498,7 @@ MAX_BUCKET_SAMPLES: Final = 20
 ANALYST_QUERY_TIMEOUT: Final = 20.0
 """The time for one query. Fitting a model takes seconds on a busy machine, and another fit may be running."""
 MAX_ANALYST_MESSAGE_BYTES: Final = 16 * 1024 * 1024
-"""The maximum size of one message between the main process and the analyst. It must hold more than MAX_FANOUT_BYTES."""
+"""The maximum size of one message between the main process and the analyst. It must exceed MAX_FANOUT_BYTES."""
 BUCKET_INTERVAL: Final = 1.0
 """Traffic buckets are passed to the analyst this often."""
 MAX_ANALYST_QUEUE: Final = 256
@@ -457,7 +509,10 @@ The queue holds over a minute of traffic buckets while the analyst fits a model.
 MAX_FORECAST_MINUTES: Final = 1_440
 """A forecast covers at most one day."""
 DECOMPOSITION_SECONDS: Final = 7 * 86_400
-"""The default time range that is split into trend and seasons. Five-minute data points are kept for this long."""
+"""The default length of the history that a decomposition splits into trend and seasons.
+
+It equals the time for which five-minute data points are kept.
+"""
 MAX_SEASONS: Final = 4
 """The maximum number of seasonal periods of one decomposition."""
 MAX_ANALYST_QUERIES: Final = 32
@@ -465,22 +520,28 @@ MAX_ANALYST_QUERIES: Final = 32
 ANALYST_EXIT_TIMEOUT: Final = 5.0
 """The analyst has this long to save its recording when the main process stops it."""
 ANALYST_SILENCE_TIMEOUT: Final = 120
-"""A silent analyst is replaced after this time. It reports every second, but a fit or a backlog delays that."""
+"""A silent analyst is replaced after this time.
+
+The analyst normally reports every second, but fitting a model or working through a backlog delays its reports.
+"""
 
 # ---- the probe process
 
 PROBES_IDLE_TIMEOUT: Final = 60
-"""The process exits after this long without a probe."""
+"""The probe process exits after this long without any probe to run."""
 PROBES_SILENCE_TIMEOUT: Final = 15
-"""A silent process is replaced after this time. It reports every second, but starts slowly on a busy machine."""
+"""A silent probe process is replaced after this time.
+
+The process normally reports every second, but it starts slowly on a busy machine.
+"""
 MAX_PROBES_MESSAGE_BYTES: Final = 16 * 1024 * 1024
-"""One message can hold the probes of dozens of the largest documents."""
+"""The maximum size of a probe process message. It holds the probes of dozens of maximum-size documents."""
 MAX_PROBE_BODY_BYTES: Final = 1024 * 1024
 """A probe reads this much of a response."""
 MAX_PROBE_TEXT_LENGTH: Final = 1024
 """The maximum length of a pattern, a path or a query in a probe."""
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
-"""The CPU time for checking one response, because a regular expression might never finish."""
+"""The CPU time for checking one response. It is limited because a regular expression might never finish."""
 
 # ---- hooks and loads
 
@@ -491,9 +552,9 @@ MAX_LOADS: Final = 10
 MAX_LOAD_RATE: Final = 1_000.0
 """The maximum number of requests per second of one load. One core can send about twice as many."""
 MAX_AUDITED_WRITES: Final = 500_000
-"""The maximum number of writes that one node records, to verify later that none was lost.
+"""The maximum number of a load's writes that one node records, to verify later that none was lost.
 
-They take 8 MB, and half a second to compare.
+This many records take 8 MB of memory, and verifying them takes half a second.
 """
 MAX_OPEN_LOAD_REQUESTS: Final = 2_000
 """The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
@@ -503,7 +564,7 @@ MAX_OPEN_LOAD_REQUESTS: Final = 2_000
 MAX_PEER_RESPONSE_BYTES: Final = 1536 * 1024
 """The maximum size of one peer's response. Two days of per-minute histograms take a third of this."""
 MAX_PEER_FINDINGS: Final = 2_100
-"""The maximum number of anomalies or insights in one response. A peer keeps 2,000."""
+"""The maximum number of anomalies or insights (predictions) in one response. Each peer stores at most 2,000."""
 MAX_FANOUT_BYTES: Final = 12 * 1024 * 1024
 """The maximum total size of all peers' responses to one query."""
 FANOUT_TIMEOUT: Final = 8.0
@@ -513,7 +574,7 @@ FANOUT_CONCURRENCY: Final = 32
 MAX_FANOUT_QUERIES: Final = 3
 """The maximum number of queries to all peers that one peer runs at the same time."""
 
-# ---- exploration (the search for weak spots)
+# ---- exploration (the search for weak spots, which are minimal sets of faults that break a service)
 # A trial is one request with a chosen set of faults. The leader sends trials in batches, called assignments, to the
 # entry proxy, which is the proxy in front of the service.
 
@@ -524,24 +585,24 @@ MAX_EXPLORE_FAULTS: Final = 256
 MAX_WEAK_SPOT_FAULTS: Final = 3
 """The maximum number of faults that a weak spot may consist of."""
 MAX_TRIAL_FAULTS: Final = 8
-"""The maximum number of faults of one request."""
+"""The maximum number of faults in one trial."""
 MAX_EXPLORE_ENDPOINTS: Final = 16
-"""The maximum number of endpoints of the entry proxy whose requests take part."""
+"""The maximum number of the entry proxy's endpoints whose requests are used for trials."""
 MAX_ENDPOINT_SHARE: Final = 0.2
-"""The maximum fraction of one endpoint's requests that may take part.
+"""The maximum fraction of one endpoint's requests that may be used for trials.
 
-If the exploration's overall share is higher, that share applies instead.
+An exploration also sets the fraction of all requests that it may use. If that fraction is higher, it replaces this one.
 """
 MAX_ASSIGNED_TRIALS: Final = 2_000
 """The maximum number of trials in one assignment."""
 TRIAL_LIFETIME: Final = 2.0
 """An entry proxy that gets no new assignment stops injecting faults into requests after this time."""
 TRIAL_GRACE_SECONDS: Final = 15.0
-"""How long after its latency objective an open request counts as late.
+"""The time for which a trial waits for a response beyond the latency objective, before the request counts as late.
 
-Without a latency objective, a request counts as late after twice this time.
+If the exploration has no latency objective, the trial waits for twice this time in total.
 """
 MAX_TRIAL_HANG_SECONDS: Final = 60.0
-"""A trial may make a request hang for this long."""
+"""The longest time for which a trial may make a request hang."""
 MAX_FINDINGS_BYTES: Final = 96 * 1024
 """The maximum size of an exploration's findings in the replicated log."""

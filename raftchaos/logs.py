@@ -4,10 +4,12 @@ Logging never waits for a reader. A stalled reader (a terminal after Ctrl-S, or 
 delay urgent work, such as reverting faults. Nor does logging wait for a disk: if standard error is a file, a thread
 writes to it.
 
-The main process passes its log settings to its children in an environment variable. The proxy process can outlive the
-main process and every reader, so it buffers its latest lines, and the main process collects and logs them.
+The main process passes its log settings to its children in an environment variable. One child, the proxy process, does
+not write to standard error, because it can outlive both the main process and the reader. Instead, it buffers its latest
+lines, and the main process collects and logs them.
 
-Except in "asyncio task", a *task* is a submitted experiment here. A *run* is one step of a task on one node.
+A *task* is a submitted experiment (asyncio's tasks are always called "asyncio tasks"). A *run* is one step of a task on
+one node.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from raftchaos import limits
 _TASK_LINE_BURST: Final = 1_000
 """The number of lines about tasks that a process may write in a burst."""
 _TASK_LINES_PER_SECOND: Final = 0.1
-"""The sustained rate of lines about tasks, which amounts to 15 MB per week."""
+"""The sustained rate at which a process may write lines about tasks. This rate produces 15 MB of logs per week."""
 
 LOG_SETTINGS_VARIABLE: Final = "RAFTCHAOS_LOG"
 JSON_FORMAT: Final = "json"
@@ -65,7 +67,10 @@ def set_up(level: str, log_format: str, node: str) -> None:
 
 
 def set_up_child(component: str) -> None:
-    """Set up logging with the settings of the main process, or as plain text at INFO if there are none."""
+    """Set up logging with the settings of the main process, or as plain text at INFO if there are none.
+
+    `component` is the name that identifies this process in JSON lines.
+    """
     level, log_format, node = _inherited_settings()
     handler = NonBlockingStderrHandler()
     handler.setFormatter(JsonLinesFormatter(node, component) if log_format == JSON_FORMAT else ConsoleFormatter())
@@ -107,7 +112,7 @@ def _log_uncaught_exception(
 
 
 class NonBlockingStderrHandler(logging.Handler):
-    """A handler that drops lines rather than block, and reports their number once it can write again."""
+    """A handler that drops lines rather than block. Once it can write again, it logs how many lines it dropped."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -175,10 +180,11 @@ class NonBlockingStderrHandler(logging.Handler):
 
 
 class TaskLogRateLimiter:
-    """A token bucket that limits the log lines about tasks at one level.
+    """A token bucket that limits the lines about tasks at one log level.
 
-    The burst is enough for a few hundred runs. Under sustained load, a few lines per minute pass, and a summary reports
-    the number of suppressed lines once a minute. The task history and the metrics are always complete.
+    The bucket holds enough tokens for the lines of a few hundred runs. Under sustained load, a few lines per minute
+    pass, and a summary reports the number of suppressed lines once a minute. Only the log is limited: the task history
+    and the metrics still record every task.
     """
 
     def __init__(self) -> None:
@@ -188,7 +194,10 @@ class TaskLogRateLimiter:
         self._suppressed: Counter[str] = Counter()
 
     def allow(self, record: logging.LogRecord, now: float) -> bool:
-        """Return whether to write a record; if not, count it as suppressed. The debug level suppresses nothing."""
+        """Return whether to write a record. If not, count the record as suppressed.
+
+        Nothing is suppressed while debug logging is enabled.
+        """
         if logging.getLogger().level < logging.INFO:
             return True
         self._tokens = min(self._tokens + (now - self._refilled_at) * _TASK_LINES_PER_SECOND, _TASK_LINE_BURST)
@@ -237,7 +246,11 @@ def _dropped_lines_record(count: int) -> logging.LogRecord:
 
 
 class ConsoleFormatter(logging.Formatter):
-    """A formatter for human readers. It escapes control characters, and appends the run or task id if absent."""
+    """A formatter for human readers.
+
+    It escapes control characters. It also appends the id of the current run or task, unless the line already contains
+    that id.
+    """
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")

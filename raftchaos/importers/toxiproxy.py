@@ -1,6 +1,7 @@
-"""The translator for toxiproxy's configuration file, and for its state as `GET /proxies` returns it.
+"""Translation of toxiproxy's configuration file, or of its response to `GET /proxies`, into raftchaos documents.
 
-A *toxic* is toxiproxy's term for a fault on a proxy.
+A *toxic* is toxiproxy's term for a fault on a proxy. The input is read through `SourceNode`, which tracks the fields
+that have been consumed and collects remarks for the user.
 """
 
 from __future__ import annotations
@@ -17,16 +18,20 @@ from raftchaos.importers.source_document import SourceNode
 from raftchaos.importers.units import parse_number
 
 _TOXIC_ONLY_PARAMETERS: Final = ("order", "data")
-"""Parameters that only toxics have. An experiment needs no `order`, because its faults apply in list order."""
+"""The fault parameters that only the toxiproxy API sets. They are removed from the translated faults.
+
+An experiment needs no `order`, because its faults apply in the order in which it lists them.
+"""
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
-    """Return an experiment with the equivalent faults.
+    """Return an experiment whose faults are equivalent to the toxics and the disabled proxies in `source`.
 
-    If there are no faults, return the proxies as a section of a peer's configuration file instead.
+    If there are no such faults, return the proxies instead, as a section of a raftchaos server's configuration file.
     """
     source.ignore(IgnoredField.TOXIPROXY)
-    # The proxies are a list under `proxies`, a top-level list (stored under the empty key), or a mapping by name.
+    # The proxies are a list under `proxies`, a top-level list (`SourceNode` stores it under the key ""), or a mapping
+    # from names to proxies.
     proxies_by_name = source.child("proxies") if isinstance(source.peek("proxies"), dict) else source
     proxy_nodes = (
         source.children("proxies")
@@ -60,6 +65,7 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
 
 
 def _take_named_proxy(proxies: SourceNode, name: str) -> SourceNode:
+    """Consume the entry `name` of a mapping of proxies and return it. The key is the proxy's default name."""
     proxy = proxies.child(name)
     proxy.put("name", proxy.peek("name") or name)
     return proxy
@@ -68,13 +74,18 @@ def _take_named_proxy(proxies: SourceNode, name: str) -> SourceNode:
 def disabled_proxy_faults(proxy: str) -> list[TranslatedFault]:
     """Return the faults that imitate a proxy that is disabled in toxiproxy."""
     return [
+        # The first of DISABLING_FAULTS is also `connection_refused`. It is used here without its parameters.
         ("connection_refused", {"proxy": proxy}),
         *((fault.type, {"proxy": proxy, **fault.parameters}) for fault in DISABLING_FAULTS[1:]),
     ]
 
 
 def translate_toxic(toxic: SourceNode, proxy: str) -> list[TranslatedFault]:
-    """Return the fault that is equivalent to a toxic. An invalid toxic is reported as lost and yields no fault."""
+    """Return a list with the one fault that is equivalent to a toxic.
+
+    If the toxic is invalid, tell the user that it was not imported, and return an empty list.
+    """
+    # The toxic's name is only a label.
     toxic.ignore(IgnoredField.LABEL)
     body = {name: toxic.take(name) for name in ("type", "stream", "toxicity") if name in toxic}
     attributes = toxic.child("attributes")
@@ -88,7 +99,9 @@ def translate_toxic(toxic: SourceNode, proxy: str) -> list[TranslatedFault]:
 
 
 def faults_for_toxic_body(body: Mapping[str, Any], proxy: str) -> list[TranslatedFault]:
-    """Return the fault for the body of a request that creates a toxic. Numbers may be given as strings.
+    """Return a list with the one fault that is equivalent to a toxic.
+
+    `body` is the body of the toxiproxy request that would create the toxic. Its numeric attributes may be strings.
 
     Raises:
         UsageError: The body does not describe a valid toxic.

@@ -30,12 +30,15 @@ _CRON_BY_INTERVAL_MINUTES: Final = {
     7 * 24 * 60: CRON_MACROS["@weekly"],
     30 * 24 * 60: CRON_MACROS["@monthly"],
 }
-"""The intervals that a cron expression can represent, in ascending order."""
+"""The cron expression for each interval that cron can represent, keyed by minutes in ascending order."""
 
 _PREFIX_EXPONENTS: Final = {"": 0, "k": 1, "m": 2, "g": 3, "t": 4}
 _MAX_NUMBER_CHARACTERS: Final = 40
 _MAX_MAGNITUDE: Final = 1e15
-"""The bound below which a float represents every integer exactly, rounded down to a power of ten."""
+"""The limit on the absolute value of a parsed number.
+
+It is the largest power of ten up to which a float represents every integer exactly.
+"""
 
 
 def parse_seconds(value: object) -> float | None:
@@ -56,13 +59,14 @@ def parse_seconds(value: object) -> float | None:
 def normalize_cron(line: str) -> tuple[str, bool]:
     """Convert a schedule such as `@every 10m` or `@daily` to a five-field cron expression.
 
-    Return the expression and whether it is exact. An interval that cron cannot express is rounded up to the next one
-    that it can, but to at most a month.
+    Return the expression and whether it matches the schedule exactly. If cron cannot express an interval, the next
+    longer interval that cron can express is used. An interval of more than a month becomes one month.
     """
     line = line.strip()
     if not line.startswith("@every"):
         return CRON_MACROS.get(line, line), True
-    requested_minutes = (parse_seconds(line) or math.inf) / 60  # An unparsable interval must not mean "every minute".
+    # An unparsable interval is treated as infinite, so that it gives the rarest schedule rather than "every minute".
+    requested_minutes = (parse_seconds(line) or math.inf) / 60
     minutes = next(
         (interval for interval in _CRON_BY_INTERVAL_MINUTES if interval >= requested_minutes),
         max(_CRON_BY_INTERVAL_MINUTES),

@@ -27,7 +27,7 @@ class FaultSummary:
     type: str
     summary: str
     lacks: str
-    """The reason why the peer's machine cannot inject this fault, or empty if it can."""
+    """The reason why the responding peer's machine cannot inject this fault, or empty if it can."""
 
     @classmethod
     def from_view(cls, view: FaultTypeView) -> FaultSummary:
@@ -103,7 +103,9 @@ class Problem:
     code: str
     """The stable name of this kind of problem, such as `unknown-field`."""
     found: str
+    """What the document contains at this location."""
     expected: str
+    """What the document should contain instead."""
     suggestion: str | None
     """The value that the author probably intended."""
 
@@ -132,10 +134,10 @@ class Step:
     seconds: float
     faults: list[Fault]
     nodes: list[str]
-    """The nodes on which the step would run. `*` stands for the first node that claims it."""
+    """The nodes on which the step would run. `*` stands for whichever node claims the step first."""
     pods: list[str]
     deeds: list[str]
-    """Details that the nodes add to the plan, such as how much of which disk they would fill."""
+    """What each node would do in detail, such as which disk it would fill and by how much."""
 
     @classmethod
     def from_view(cls, step: PlannedStep) -> Step:
@@ -158,7 +160,7 @@ class Preview:
 
     accepted: bool
     nodes_asked: bool
-    """Whether the nodes were asked if they can run the experiment, which requires the operator role."""
+    """Whether the nodes were asked if they can run the experiment. Only a caller with the operator role can ask."""
     refusals: list[str]
     ends_within_seconds: float
     steps: list[Step]
@@ -187,9 +189,12 @@ class Task:
     status: str
     ended: bool
     verdict: str
-    """The verdict: passed, failed, inconclusive, or observed (no steady state). It is empty until the task ends."""
+    """The verdict: `passed`, `failed`, `inconclusive` or `observed`. It is empty until the task ends.
+
+    `observed` means that the experiment defines no steady state (health conditions) to check.
+    """
     why: str
-    """The explanation of the verdict or, until the task ends, of its current status."""
+    """The explanation of the verdict or, until the task ends, of the task's current status."""
     progress: float
     """The completed fraction of the task, from 0 to 1."""
     findings: list[str]
@@ -213,7 +218,7 @@ class Status:
     unsafe: list[str]
     """The reasons why no experiment should start now. The list is empty if it is safe."""
     halts: list[str]
-    """The reasons for the halts in force. Nothing starts until a person resumes the cluster."""
+    """The reasons for the halts in force. No experiment starts until a person lifts the halts."""
     tasks: list[Task]
     """The unfinished tasks, followed by the most recent finished ones."""
 

@@ -64,7 +64,10 @@ Reason = Annotated[str, Field(description="the reason, which is recorded in the 
 
 
 def make_server(client: Client, *, allow_run: bool) -> MCPServer[Any]:
-    """Return an MCP server whose tools use `client`. Tools that change the cluster require `allow_run`."""
+    """Return an MCP server whose tools use `client`.
+
+    The tools that change the cluster are offered only if `allow_run` is true.
+    """
     server: MCPServer[Any] = MCPServer(
         "raftchaos",
         version=VERSION,
@@ -148,8 +151,10 @@ class Tools:
         try:
             _load_experiment(experiment, variables)
         except InvalidDocument as error:
-            names = [field.name for field in fields(Problem)]
-            problems = [Problem(**{name: problem[name] for name in names}) for problem in error.details["problems"]]
+            field_names = [field.name for field in fields(Problem)]
+            problems = [
+                Problem(**{name: problem[name] for name in field_names}) for problem in error.details["problems"]
+            ]
             return Checked(valid=False, problems=problems)
         return Checked(valid=True, problems=[])
 
@@ -199,13 +204,14 @@ class Tools:
     async def halt(self, reason: Reason) -> Halted:
         """Revert all faults in the cluster at once, and block new ones until a person resumes it."""
         answer = await self._client.halt(reason)
+        # `told` holds the names of the servers that have already received the halt.
         return Halted(answer.id, list(answer.told))
 
 
 def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[str, Any], list[dict[str, Any]]]:
     """Parse a text that contains one experiment. Return the experiment and the documents that it refers to.
 
-    The text is evaluated without environment variables, because it is untrusted and must not read this process's
+    Expressions in the text see no environment variables, because the text is untrusted and must not read this process's
     secrets.
 
     Raises:
@@ -213,10 +219,10 @@ def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[
         UsageError: The text does not contain exactly one experiment, or a variable is unknown.
     """
     documents = load_files([("experiment", text)], VariableOverrides(variables or {}, {}))
-    orchestrations: list[Document] = top_level_experiments(documents)
-    if len(orchestrations) != 1:
+    experiments: list[Document] = top_level_experiments(documents)
+    if len(experiments) != 1:
         raise UsageError(
-            f"found {len(orchestrations)} experiments, expected one ChaosOrchestration",
+            f"found {len(experiments)} experiments, expected one ChaosOrchestration",
             hint="pass one experiment per call",
         )
     declared_variables = {name for document in documents for name in document.data["spec"].get("variables", ())}
@@ -224,7 +230,7 @@ def _load_experiment(text: str, variables: dict[str, Any] | None) -> tuple[dict[
         raise UsageError(
             f"unknown variables: {', '.join(unknown_names)}; expected {', '.join(sorted(declared_variables)) or 'none'}"
         )
-    experiment = orchestrations[0]
+    experiment = experiments[0]
     references = [dict(document.data) for document in referenced_documents(experiment, documents)]
     return dict(experiment.source_data), references
 

@@ -1,4 +1,6 @@
-"""The data model of raftchaos: the documents that users write, and the records that a cluster keeps. It does no I/O.
+"""The data model of raftchaos: the documents that users write, and the records that a cluster keeps.
+
+This package does no I/O.
 
 An experiment passes through three forms. A *document* is the YAML or JSON that a user writes. Validation turns it into
 a *resolved experiment*, in which every reference is looked up and every default is filled in. Once a cluster accepts
@@ -8,12 +10,12 @@ at `loader`.
 - `schema` is the framework for declaring and validating documents. It knows nothing about experiments.
 - `spec` declares the sections of a document, and `validation` checks the rules that span several of them.
 - `state` has the records of the replicated state: resolved experiments, tasks, runs, nodes and schedules.
-- `explore` has the specification, validation and findings of the search for weak spots.
+- `explore` has the specification, validation and findings of the search for faults that break a service.
 - `faults` and `probes` declare the parameters of each fault type and probe type.
 - `reasons` and `explanations` represent why a task ended as it did, and `api` has the bodies of the HTTP API.
 - `loader` has the entry points that parse, validate and resolve documents.
 - `redaction` removes secrets from experiments before they are shown.
-- `builtin_scenarios` and `templates` contain ready-made fault groups and example documents.
+- `builtin_scenarios` has ready-made groups of faults, and `templates` has example documents.
 - `catalog_text` describes faults for users, and `cron` computes when a schedule is due.
 - `load_parameters`, `kubelet_probes`, `notifiers`, `proxy_statistics` and `sse` are small definitions that several
   other packages share.

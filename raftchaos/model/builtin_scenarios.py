@@ -1,6 +1,6 @@
 """The built-in scenarios: named groups of faults that a step of an experiment can refer to.
 
-A ChaosScenario with the same name in a user's file takes precedence.
+If a user's file defines a ChaosScenario with the name of a built-in scenario, the user's definition takes precedence.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ def _slow_network(
 ) -> tuple[ResolvedFault, ...]:
     """Return a bandwidth fault for each direction, followed by `other_faults`.
 
-    The rates are in kilobytes (1000 bytes) per second, and all connections share them.
+    The rates are in kilobytes (1000 bytes) per second. Each rate limits the total of all connections through the proxy.
     """
     rates = {"downstream": downstream_rate, "upstream": upstream_rate}
     bandwidth_faults: list[tuple[str, dict[str, Any]]] = [

@@ -1,7 +1,10 @@
-"""Descriptions of faults for users: the catalog as plain data and as Markdown, and why a fault had no effect.
+"""User-facing descriptions of faults.
 
-The catalog is derived from the same classes that validate documents. The explanations are derived from a fault's
-*effect*, the counters that it collected while it was active.
+This module renders the catalog of fault types as plain data and as Markdown. The catalog is derived from the same
+classes that validate experiment documents.
+
+It also explains why a fault changed nothing. These explanations are derived from the fault's `effect`, a mapping of the
+counters that the fault collected while it was active.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ REPETITION_PARAMETERS: Final[tuple[tuple[str, str, Any], ...]] = (
     ("pulse", "Activates and deactivates any continuous fault repeatedly, within one run and one undo record.", Pulse),
     ("every", "Repeats any one-shot fault while its step lasts.", Every),
 )
-"""The name, summary and model of each parameter that repeats a fault."""
+"""The name, summary and model class of each parameter that repeats a fault."""
 
 
 _SKIPPED_PROTOCOLS: Final = {
@@ -59,7 +62,10 @@ _UNPARSED_REQUEST_CAUSES: Final = {
     "unfollowed_long": "a header section that is too long",
     "unfollowed_other": "bytes that are not HTTP",
 }
-"""The counters of HTTP requests that were relayed without parsing, each with the input that stopped the parser."""
+"""The counters of HTTP requests that were relayed without parsing.
+
+Each counter maps to a description of the input that made the parser give up on the connection.
+"""
 
 
 _UNREADABLE_CONNECTION_CAUSES: Final = {
@@ -68,10 +74,10 @@ _UNREADABLE_CONNECTION_CAUSES: Final = {
     "unread_pinned": "whose client refused the certificate of the proxy",
     "unread_other": "with bytes that the proxy does not understand",
 }
-"""The counters of connections that a protocol fault could not read, each with the cause.
+"""The counters of connections that a protocol-specific fault could not read, each with the cause.
 
-The clients of these connections may have sent requests that the fault should have rejected. Subscriber connections,
-which only receive, are counted separately as `unread_subscribed`.
+The clients of these connections may have sent requests that the fault should have rejected. The counter
+`unread_subscribed` is not listed, because it counts subscribers, which only receive messages.
 """
 
 _DEFAULT_CLAUSE: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
@@ -100,10 +106,10 @@ def sort_by_symptom(faults: Iterable[FaultType]) -> list[FaultType]:
 
 
 def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
-    """Return a sentence that explains why a fault had no effect.
+    """Return a sentence that explains why a fault changed nothing.
 
     Args:
-        fault: The fault's type, or None for a plug-in.
+        fault: The fault's type, or None if a plug-in provides the fault.
         target: The target, as `KIND:NAME`.
         effect: The fault's counters.
     """
@@ -113,25 +119,28 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
     for counter, protocol in _SKIPPED_PROTOCOLS.items():
         if fault is not None and effect.get(counter):
             return explain_protocol_mismatch(protocol, fault.type, target_text)
-    if missed_traffic := describe_missed_traffic(effect):
-        return missed_traffic
+    if missed_traffic_sentence := describe_missed_traffic(effect):
+        return missed_traffic_sentence
+    # This counter is set if a target process ignored the fault's signal.
     if effect.get("ignored"):
         return f"{target_text} ignores the signal, or does not accept it"
-    unaffected = [
+    unaffected_phrases = [
         f"{effect[counter]} {reason}" for counter, reason in _UNAFFECTED_REASONS.items() if effect.get(counter)
     ]
-    if fault is not None and fault.protocol and unaffected:
-        return f"the traffic that reached {target_text} was left alone: {', '.join(unaffected)}"
-    traffic = next((f"{counter}: {effect[counter]}" for counter in ("bytes", "connections") if effect.get(counter)), "")
-    if fault is not None and fault.protocol and traffic:
+    if fault is not None and fault.protocol and unaffected_phrases:
+        return f"the traffic that reached {target_text} was left alone: {', '.join(unaffected_phrases)}"
+    traffic_count_text = next(
+        (f"{counter}: {effect[counter]}" for counter in ("bytes", "connections") if effect.get(counter)), ""
+    )
+    if fault is not None and fault.protocol and traffic_count_text:
         if fault.protocol == "http":
-            return f"no request on which {fault.type} acts went through {target_text} ({traffic})"
-        return f"{fault.type} changed none of the traffic through {target_text} ({traffic})"
-    activity = "under the fault" if fault is None else fault.activity_phrase
+            return f"no request on which {fault.type} acts went through {target_text} ({traffic_count_text})"
+        return f"{fault.type} changed none of the traffic through {target_text} ({traffic_count_text})"
+    activity_phrase = "under the fault" if fault is None else fault.activity_phrase
     if fault is not None and fault.protocol:
         traffic_noun = "request" if fault.protocol == "http" else "traffic"
-        return f"no {traffic_noun} reached {target_text} {activity}"
-    return f"nothing was touched at {target_text} {activity}"
+        return f"no {traffic_noun} reached {target_text} {activity_phrase}"
+    return f"nothing was touched at {target_text} {activity_phrase}"
 
 
 def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
@@ -155,8 +164,8 @@ def _count_noun(count: int, noun: str) -> str:
 def describe_missed_traffic(effect: Mapping[str, int]) -> str:
     """Return a sentence about the traffic that a fault missed, or "" if it missed none.
 
-    Traffic is missed if its connection is unreadable, rejects the proxy's certificate or predates the fault, or if the
-    proxy can no longer parse its messages.
+    A fault misses traffic if the proxy cannot read the connection, the client rejects the proxy's certificate, the
+    connection was opened before the fault began, or the proxy cannot parse the messages.
     """
     if unreadable_phrase := describe_unreadable_connections(effect):
         return f"the fault {unreadable_phrase}"
@@ -206,7 +215,11 @@ def render_catalog_page(
 def _render_fault_section(
     fault: FaultType, describe_need: Callable[[str], tuple[str, str]], documented_under: dict[type[SpecModel], str]
 ) -> list[str]:
-    """Return the lines for one fault. `documented_under` records where each nested model was first described."""
+    """Return the Markdown lines for one fault.
+
+    `documented_under` maps each nested model class to the fault type whose section describes it, so that later sections
+    can link there. This function adds the classes that it describes.
+    """
     lines = ["", f"## {fault.type}", "", f"{fault.summary[:1].upper()}{fault.summary[1:]} ({fault.kind}).", ""]
     for need in fault.needs:
         requirement, remedy = describe_need(need)

@@ -1,8 +1,8 @@
-"""The request and response bodies of the HTTP API, with one class for each.
+"""The request and response bodies of the HTTP API, with one class per body.
 
-The API server decodes and encodes with these classes, `openapi.json` is generated from them, and the client returns
-them. Their docstrings therefore appear in the API reference, and their fields are part of the public interface. Field
-names are converted to camelCase in JSON.
+The API server uses these classes to decode requests and encode responses. The Python client returns them, so their
+fields are part of the public interface. `openapi.json` is generated from them, so their docstrings appear in the API
+reference. Field names are converted to camelCase in JSON.
 
 A class whose name ends in `Body` is a request. A *view* is the public form of something that the cluster stores.
 
@@ -15,5 +15,6 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 - `analytics` covers recorded metrics, anomalies, trends, forecasts and health.
 - `access` covers tokens, certificates and the audit trail.
 
-The command line imports this package at startup, so it must not depend on any library other than msgspec.
+The command line imports this package at startup. To keep startup fast, the package must not depend on any third-party
+library other than msgspec.
 """

@@ -1,4 +1,9 @@
-"""The API's requests and responses for tokens, certificates and the audit trail."""
+"""The API's requests and responses for tokens, certificates and the audit trail.
+
+A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A *command* is an entry of the
+replicated Raft log, and the *audit trail* records who requested each command. The classes that hold a secret override
+`__repr__` to omit it.
+"""
 
 from __future__ import annotations
 
@@ -55,6 +60,7 @@ class TokenBody(ApiRequestBody, frozen=True):
     name: Name
     role: _Role
     seconds: _LifetimeSeconds = None
+    """The lifetime of the token, or null for the default."""
 
 
 class CertificateBody(ApiRequestBody, frozen=True):
@@ -63,13 +69,16 @@ class CertificateBody(ApiRequestBody, frozen=True):
     name: Name
     role: _Role
     request: CertificateRequestPem
+    """A certificate signing request."""
     seconds: _LifetimeSeconds = None
+    """The lifetime of the certificate, or null for the default."""
 
 
 class JoinTokenBody(ApiRequestBody, frozen=True):
     """A request to issue a token with which peers can join the cluster."""
 
     seconds: _LifetimeSeconds = None
+    """The lifetime of the token, or null for the default."""
     single: Flag = False
     """Whether only one peer can use the token."""
 
@@ -162,7 +171,7 @@ class RotatedAuthority(ApiResponse, frozen=True):
 
 
 class AuditCaller(ApiObject, frozen=True):
-    """The user, program or peer that requested a command, which is an entry of the replicated log."""
+    """The user, program or peer that requested a command. A command is an entry of the replicated log."""
 
     name: str
     role: str

@@ -1,4 +1,8 @@
-"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch."""
+"""The API's responses about recorded metrics and their analysis. Times are in seconds since the epoch.
+
+A *peer* is a raftchaos server, and a *task* is an experiment that the cluster has accepted. A *step* is one interval of
+a time series, and a *season* is a pattern that repeats with a fixed period.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +46,7 @@ class Anomaly(ApiObject, frozen=True):
     opened_at: float
     updated_at: float
     severity: float
-    """The highest severity so far: 0 is normal, 0.5 is twice as bad as normal, and 1 is a total loss."""
+    """The highest severity so far: 0 is normal, 0.5 is twice as bad as normal, and 1 is a complete failure."""
     expected: bool
     """Whether active faults fully explain the anomaly."""
     closed_at: float | None = None
@@ -53,7 +57,7 @@ class Anomaly(ApiObject, frozen=True):
     explained_by: tuple[str, ...] = ()
     """The faults that were active where the anomaly occurred."""
     affected: tuple[str, ...] = ()
-    """The affected metrics, or the services of a cascade, in order."""
+    """The affected metrics or, for a cascading failure, the affected services in order."""
     evidence: dict[str, float | str] = field(default_factory=dict)
     """The measurements at the worst moment."""
     actions: tuple[str, ...] = ()
@@ -98,12 +102,13 @@ class ChangePoint(ApiObject, frozen=True):
 
     at: float
     before: float
-    """The median of the segment before the change.
+    """The median of the values before the change.
 
-    The segments before and after the change are compared only over the times of day that the shorter one covers.
+    Of the two segments around the change, the shorter one may cover only part of a day. Both medians use only the times
+    of day that this shorter segment covers.
     """
     after: float
-    """The median of the segment after the change, over the same times of day."""
+    """The median of the values after the change, over the same times of day as `before`."""
 
 
 TrendDirection = Literal["increasing", "decreasing", "stable", "volatile", "unknown"]
@@ -167,7 +172,7 @@ class Decomposition(ApiObject, frozen=True):
     seasons: tuple[Season, ...]
     """The seasons, with the shortest period first. The list is empty if none was detected."""
     remainder: tuple[float | None, ...]
-    """The values that trend and seasons do not explain, with null where nothing was recorded."""
+    """The part of each value that the trend and the seasons do not explain, with null where nothing was recorded."""
     notes: tuple[str, ...] = ()
 
 
@@ -240,10 +245,8 @@ class Insight(ApiObject, frozen=True):
     error_ratio: float | None = None
     """The absolute error, relative to the prediction interval.
 
-    The error is divided by the distance from `predicted` to `high` if the actual value is higher than predicted, and to
-    `low` otherwise.
-
-    A ratio above 1 means that the actual value fell outside the prediction interval.
+    The error is divided by `high - predicted` if the actual value is higher than predicted, and by `predicted - low`
+    otherwise. A ratio above 1 means that the actual value fell outside the prediction interval.
     """
 
 
@@ -277,7 +280,7 @@ class HealthScore(ApiObject, frozen=True, omit_defaults=True):
     score: float | None
     """The score, or null if there is no data on how well the target serves requests.
 
-    The other components alone are not enough for a score.
+    Without that data, components such as resource usage are not enough for a score.
     """
     factors: tuple[HealthFactor, ...]
     """The factors, with the most harmful first."""
@@ -292,7 +295,7 @@ class HealthAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     """The score and its factors, or null if there is no data."""
 
 
-# ---- relations
+# ---- the impact of faults
 
 
 class Estimate(ApiObject, frozen=True):
@@ -317,7 +320,7 @@ class Impact(ApiObject, frozen=True):
     sentence: str
     """The effect in plain words."""
     lasting: Estimate | None = None
-    """The difference between the metric after and before the faults. It is null if `method` is `controlGroup`."""
+    """The metric after the faults minus the metric before them. It is null if `method` is `controlGroup`."""
 
 
 class ImpactAnswer(AnalyticsResponse, frozen=True, kw_only=True):

@@ -13,7 +13,8 @@ from raftchaos.model.schema.names import NAME_PATTERN, NAME_RULE
 class ApiRequestBody(Struct, frozen=True, rename="camel", omit_defaults=True, forbid_unknown_fields=True):
     """The body of a request.
 
-    The description of a field completes the error message "found X in the field Y, expected ...".
+    If a field is invalid, the error message is "found X in the field Y, expected Z", where Z is the field's
+    description.
     """
 
 
@@ -35,7 +36,7 @@ class MissingNode(ApiObject, frozen=True):
 class ApiResponse(Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
     """The body of a response.
 
-    When a response class is used for the items of a list, the items omit the fields of this base class.
+    When a subclass appears as a list item within another response, it omits `index`, `stale` and `staleReason`.
     """
 
     index: int = 0

@@ -93,11 +93,10 @@ class ClusterStatus(ApiResponse, frozen=True):
     reasons: tuple[str, ...]
     """The reasons why the peer is not ready or not healthy."""
     confirmed_ms: int
-    """The last time at which a majority confirmed that this peer is up to date, or 0 if there is none.
+    """The last time at which a majority confirmed that this peer is up to date.
 
-    Only confirmations since the peer started count.
-
-    Without a quorum, the peer's information dates from this time.
+    It is 0 if that has not happened since the peer started. If the cluster has no quorum, this time shows how old the
+    peer's information is.
     """
     halted: bool
     halts: tuple[HaltView, ...]
@@ -115,7 +114,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     last_term: int
     """The term of the last log entry.
 
-    The most complete log is the one with the highest term. If the terms are equal, the higher `lastIndex` decides.
+    Among several peers, the one with the highest `lastTerm` has the most complete log. A tie is decided by the higher
+    `lastIndex`.
     """
     last_index: int
     state_hash: str
@@ -167,6 +167,7 @@ class RemovalAnswer(ApiResponse, frozen=True):
     """The confirmation that something was removed."""
 
     removed: str
+    """The name or ID of what was removed."""
 
 
 class JoinBody(ApiRequestBody, frozen=True):
@@ -241,7 +242,7 @@ class HaltAnswer(ApiResponse, frozen=True):
     told: tuple[str, ...]
     """The sorted names of the peers to which the halt was sent directly, including the responding peer.
 
-    A peer that is frozen applies the halt when it resumes.
+    A peer whose process is suspended applies the halt as soon as the process continues.
     """
 
 

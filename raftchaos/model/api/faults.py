@@ -1,7 +1,10 @@
 """The API's requests and responses for faults and proxies.
 
-A *run* is one step of a task on one node. The *undo journal* is the file in which a peer records how to revert each of
-its faults.
+A *peer* is a raftchaos server, and a *node* is a peer as the cluster records it. A *run* is one step of an experiment
+on one node. The *undo journal* is the file in which a peer records how to revert each of its faults.
+
+An *upstream* is the server to which a proxy forwards connections. A clustered upstream *announces* the addresses of
+further servers to its clients.
 """
 
 from __future__ import annotations
@@ -109,12 +112,12 @@ _FilePath = Annotated[
 class ProxyBody(ApiRequestBody, frozen=True):
     """A request to start a proxy.
 
-    With `certificate` and `key`, which are files on the peer's machine, the proxy terminates TLS. If `certificate` is
-    `auto`, the peer issues one for the host of an `https://` upstream.
+    `certificate` and `key` are files on the peer's machine. If they are given, the proxy terminates TLS. If
+    `certificate` is `auto`, the peer issues a certificate for the host of an `https://` upstream.
 
-    The proxy connects to an `https://` upstream with TLS, and verifies its name against the system's CAs or those in
-    the file `ca`. `clientCertificate` is a file that contains the certificate to present to the upstream and that
-    certificate's key.
+    The proxy connects to an `https://` upstream with TLS, and verifies the upstream's certificate against the system's
+    CAs or those in the file `ca`. `clientCertificate` is a file with a certificate and its key, which the proxy uses to
+    authenticate to the upstream.
 
     `cluster` is a range of ports for the servers that the upstream announces to its clients. Each of those servers gets
     its own proxy, named NAME-1, NAME-2 and so on.
@@ -176,7 +179,7 @@ class ProxyView(ApiResponse, frozen=True):
     """The path of the certificate with which the proxy terminates TLS, or `auto`; empty if it does not terminate TLS.
     """
     own_certificate: str = ""
-    """The certificate that the peer has issued for `auto`, in PEM format."""
+    """The certificate that the peer has issued because `certificate` is `auto`, in PEM format."""
     cluster: str = ""
     """The ports for the servers that the upstream announces, or empty if the proxy does not reroute those servers."""
     part_of: str = ""

@@ -2,8 +2,10 @@
 
 Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`.
 
-A *probe* is a repeated check of the service's health. A *load* is a stream of requests that raftchaos itself sends. A
-*search* tries faults automatically to find *weak spots*, which are minimal sets of faults that break the service.
+A *probe* is a repeated check of the service's health. A *traffic probe* sends no requests of its own; it compares the
+observed requests with its *objectives*, such as a limit on errors or latency. A *load* is a stream of requests that
+raftchaos itself sends. A *search* tries faults automatically to find *weak spots*, which are minimal sets of faults
+that break the service.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class ProbeState(StrEnum):
 
     OK = "ok"
     BAD = "bad"
-    """At least one check failed. For a traffic probe, more requests were bad than its objective allows."""
+    """At least one check failed. For a traffic probe, more requests failed or were too slow than it allows."""
     UNKNOWN = "unknown"
     """The probe could not be run."""
 
@@ -57,7 +59,7 @@ class ReportedProbe(ApiObject, frozen=True):
     bad: int
     """The number of failed checks.
 
-    A traffic probe counts bad requests separately for each of its objectives, and this is the highest count.
+    A traffic probe counts, for each of its objectives, the requests that violated it. This is the highest such count.
     """
     unknown: int
     """The number of times that the probe could not be run."""
@@ -87,9 +89,9 @@ class TrafficPhase(ApiObject, frozen=True):
 
 
 class ReportedTraffic(ApiObject, frozen=True):
-    """The traffic of the task's loads. If the task has no load, the traffic through all proxies of all peers.
+    """The traffic of the task's loads or, if the task has no load, the traffic through all proxies of all nodes.
 
-    Each series has one value for each interval of `stepMs` from `startMs`, with null where no peer was observing.
+    Each series has one value for each interval of `stepMs` from `startMs`, with null where no node was observing.
     """
 
     requests: tuple[int | None, ...]
@@ -149,7 +151,7 @@ class NoteKind(StrEnum):
     UNDECIDED = "undecided"
     """Sets of faults for which the search could not reach a result."""
     OPEN = "open"
-    """Sets of faults that are not settled yet."""
+    """Sets of faults that do not have a result yet."""
     NEVER_TOGETHER = "neverTogether"
     """Sets of faults that never all occurred in the same request."""
     KNOWN = "known"
@@ -182,20 +184,23 @@ class SearchSummary(ApiObject, frozen=True):
     progress: str = ""
     """The progress of the search, or empty once it has ended."""
     without_cell: tuple[tuple[int, ...], ...] = ()
-    """The single faults and pairs of faults that the search must cover but that have no result in `findings.cells`."""
+    """The single faults and pairs of faults that the search must cover but that have no result in `findings.cells`.
+
+    Each is given in the same form as the `faults` of a cell.
+    """
 
 
 class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The report of a task."""
 
     task: TaskView
-    """The task with every step, run and effect, including those that the cluster's own summary omits."""
+    """The task with every step, run and effect, including those that the cluster omits from the stored task."""
     sentence: str
     """The verdict as a sentence."""
     experiment: ResolvedOrchestration | None
     """The experiment with its seed and all defaults filled in, or null if it is no longer stored."""
     start_ms: int
-    """The start of `traffic` and of the probes' states, one minute before the first fault."""
+    """The start of the time series in `traffic` and `probes`. It is one minute before the first fault."""
     step_ms: int
     """The length of each interval of the time series, in milliseconds."""
     off_ms: int

@@ -1,4 +1,4 @@
-"""API views of the experiments that come with raftchaos."""
+"""The API's responses for the built-in experiment templates."""
 
 from __future__ import annotations
 

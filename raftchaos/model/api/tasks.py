@@ -1,8 +1,11 @@
 """The API's requests and responses for tasks: validating, previewing, submitting and inspecting them.
 
-A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A *probe* is a
-repeated check of the *steady state*, the conditions that a healthy service meets. A *load* is a stream of requests that
-raftchaos itself sends. A *weak spot* is a minimal set of faults that breaks the service.
+A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A fault's *effect*
+is a set of counters of what the fault did.
+
+A *probe* is a repeated check of the *steady state*, the conditions that a healthy service meets. A *traffic probe*
+evaluates observed requests instead of sending its own. A *load* is a stream of requests that raftchaos itself sends. A
+*weak spot* is a minimal set of faults that breaks the service.
 """
 
 from __future__ import annotations
@@ -67,7 +70,9 @@ class ProblemView(ApiObject, frozen=True):
     code: str
     """The stable name of this kind of problem, such as `unknown-field`."""
     found: str
+    """What the document contains at this location."""
     expected: str
+    """What the document should contain instead."""
     suggestion: str | None
     """A guess at what the author meant."""
     message: str
@@ -130,7 +135,7 @@ class FaultView(ApiObject, frozen=True, omit_defaults=True):
 
     @property
     def common(self) -> CommonParameters:
-        """The parameters that can be read without the fault catalog."""
+        """The parameters that several fault types share. Decoding them does not require the fault type's definition."""
         return CommonParameters.decode(self.parameters)
 
 
@@ -229,7 +234,7 @@ class ProbeOutcome(ApiObject, frozen=True):
     before: ResponseTimes | None = None
     """The response times before the first fault, or null if none were measured.
 
-    Errors that arrived within the time limit are excluded.
+    Error responses that arrived quickly are excluded, so that they do not count as fast responses.
     """
     faults: ResponseTimes | None = None
     """The response times while faults were active."""
@@ -262,7 +267,10 @@ class AssertionOutcome(ApiObject, frozen=True):
     told: str
     """A sentence that states what was found and what was expected."""
     claim: str = ""
-    """The document field that makes the assertion, such as `holdsForShare`, or `ledger` for a write audit."""
+    """The document field that makes the assertion, such as `holdsForShare`.
+
+    It is `ledger` for the check that confirmed writes can still be read after the faults.
+    """
     reason: ReasonView | None = None
     """The code and the facts behind `told`."""
 
@@ -329,7 +337,10 @@ class TaskRow(ApiResponse, frozen=True):
     failed_steps: tuple[str, ...] = ()
     """The names of the steps that failed on at least one node."""
     nodes: dict[str, NodeOutcome] | None = None
-    """The outcome on each node. This field and the next four are present only after the task has ended."""
+    """The outcome on each node.
+
+    This field, `outcomes`, `nodesOmitted`, `service` and `shed` are present only after the task has ended.
+    """
     outcomes: dict[str, int] | None = None
     """The number of nodes with each outcome."""
     nodes_omitted: int | None = None
@@ -380,10 +391,10 @@ class PlannedRun(ApiObject, frozen=True):
 
 
 class SearchStage(ApiObject, frozen=True):
-    """One stage of a bisection, which tries a fault at several strengths to find where the service breaks."""
+    """A stage of a bisection. A bisection tries a fault at several strengths to find where the service breaks."""
 
     search_name: str
-    """The name of the bisection. Its steps are consecutive, and all have the same value in this field."""
+    """The name of the bisection. Each stage of a bisection is one step, and these steps are consecutive."""
     parameter: str
     value: float
 
@@ -393,7 +404,7 @@ class PlannedStep(StepDefinition, frozen=True):
 
     runs: tuple[PlannedRun, ...]
     deeds: dict[str, str] = field(default_factory=dict)
-    """For each node, the details of what the step would do, such as which processes or how much of which disk."""
+    """What the step would do on each node, such as which processes it would affect or which disk it would fill."""
     pods: tuple[str, ...] = ()
     """The Kubernetes pods that would be targeted, as NAMESPACE/NAME."""
     when: str = ""
@@ -444,11 +455,11 @@ class PreviewAnswer(ApiResponse, frozen=True):
     targets: tuple[str, ...]
     """The nodes that the experiment may affect."""
     takers: int
-    """The number of nodes on which each step runs at a time."""
+    """The largest number of nodes that run one step at the same time."""
     limits: BlastRadiusView
     steps: tuple[PlannedStep, ...]
     load: tuple[PlannedLoad, ...] = ()
-    """The loads that would be sent from the acceptance of the task until its end."""
+    """The loads that would be sent. They start when the task is accepted and stop when it ends."""
     stages: tuple[tuple[str, ...], ...] = ()
     """For a rollout, which extends the faults to more nodes in stages, the nodes of each stage."""
     asked: bool = False
