@@ -1,7 +1,7 @@
 """A minimal netlink client for nftables (nfnetlink, see linux/netfilter/nfnetlink.h).
 
-The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
-error. The module uses only the standard library.
+Requests are blocking and apply to the network namespace of the calling thread. If the kernel reports an error,
+`CommandError` is raised. The module uses only the standard library.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ _NLM_F_REQUEST = 0x1
 _NLM_F_ACK = 0x4
 _NLM_F_DUMP = 0x300
 _NLM_F_DUMP_INTR: Final = 0x10
-"""The flag that says that the rules changed during a dump."""
+"""The flag that the kernel sets on a reply if the ruleset changed during the dump."""
 _NFPROTO_INET: Final = 1
 _NLA_F_NESTED: Final = 0x8000
 _NLA_TYPE_MASK: Final = 0x3FFF
-_MAX_DATAGRAM_BYTES: Final = 64 * 1024  # The kernel fills at most half of this.
+_MAX_DATAGRAM_BYTES: Final = 64 * 1024  # The kernel's datagrams are at most half this size.
 _SOCKET_BUFFER_BYTES: Final = 4 * 1024 * 1024
 _FORCE_BUFFER_OPTIONS: Final = (32, 33)  # SO_SNDBUFFORCE, SO_RCVBUFFORCE
 _CAP_ACK_OPTION: Final = (270, 10)  # SOL_NETLINK, NETLINK_CAP_ACK: errors do not echo the request.
@@ -48,17 +48,17 @@ NetlinkMessage = tuple[int, int, bytes]
 
 
 class GenerationChangedError(CommandError):
-    """The ruleset's *generation*, a number that every change increments, is not the one that a transaction expected."""
+    """A transaction was rejected because the ruleset's *generation* (version number) was not the expected one."""
 
 
 def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b"") -> dict[int, int]:
-    """Send groups of messages as one atomic transaction.
+    """Send groups of messages as one atomic transaction. If the kernel rejects any message, nothing is changed.
 
     Returns:
-        The first error number of each group that the kernel rejected, by the group's index.
+        A dictionary that maps the index of each rejected group to its first error number (errno).
 
     Raises:
-        GenerationChangedError: `generation` is given and is no longer the current one.
+        GenerationChangedError: `generation` is given and is no longer the ruleset's current generation.
     """
     batch = [
         _encode_message(
@@ -69,8 +69,12 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
             subsystem=_NFNL_SUBSYS_NFTABLES,
         )
     ]
-    for index, group in enumerate(groups, 1):
-        batch += [_encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, index, body) for kind, flags, body in group]
+    # The messages of a group share a sequence number, by which an error reply identifies the group.
+    for sequence_number, group in enumerate(groups, 1):
+        batch += [
+            _encode_message(_NFNL_SUBSYS_NFTABLES << 8 | kind, flags, sequence_number, body)
+            for kind, flags, body in group
+        ]
     errors: dict[int, int] = {}
     with _open_socket() as sock:
         try:
@@ -82,10 +86,12 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
                     error_number = -struct.unpack_from("=i", body)[0] if kind == _NLMSG_ERROR else 0
                     if error_number == errno.ERESTART:
                         raise GenerationChangedError("the nftables ruleset has changed")
+                    # Sequence number 0 belongs to no group. Such an error, like EPERM, concerns the whole transaction.
                     if error_number and (sequence == 0 or error_number == errno.EPERM):
                         raise kernel_error(error_number)
                     if error_number:
                         errors.setdefault(sequence - 1, error_number)
+        # All replies have been read.
         except BlockingIOError:
             return errors
         except OSError as error:
@@ -93,7 +99,11 @@ def transact(groups: Sequence[Sequence[NetlinkMessage]], generation: bytes = b""
 
 
 def dump(kind: int, body: bytes = b"") -> list[bytes]:
-    """Return all objects of a type, retrying a few times if the rules change during the dump."""
+    """Return the encoded attributes of each object that a dump request of the message type `kind` lists.
+
+    If the ruleset changes during the dump, the request is repeated a few times. The last result is returned even if it
+    is inconsistent.
+    """
     is_consistent = False
     replies = list[bytes]()
     attempts = 0
@@ -104,13 +114,16 @@ def dump(kind: int, body: bytes = b"") -> list[bytes]:
 
 
 def get(kind: int, body: bytes = b"") -> list[bytes]:
-    """Return the object that `body` identifies, as a list of replies."""
+    """Request the one object that `body` identifies, and return the encoded attributes of each reply."""
     _, replies = _request(kind, _NLM_F_ACK, body)
     return replies
 
 
 def _request(kind: int, flags: int, body: bytes) -> tuple[bool, list[bytes]]:
-    """Send a request, and return two things: whether the replies are consistent, and each reply's attributes."""
+    """Send a request, and return a consistency flag and the encoded attributes of each reply.
+
+    The flag is False if the ruleset changed during a dump.
+    """
     is_consistent = True
     replies = list[bytes]()
     with _open_socket() as sock:
@@ -138,7 +151,7 @@ def _open_socket() -> Iterator[socket.socket]:
         raise kernel_error(error.errno or 0) from None
     with sock:
         sock.setsockopt(*_CAP_ACK_OPTION, 1)
-        with contextlib.suppress(OSError):  # The default size is enough for the batches that are sent here.
+        with contextlib.suppress(OSError):  # Larger buffers are optional: the default size fits our batches.
             for option in _FORCE_BUFFER_OPTIONS:
                 sock.setsockopt(socket.SOL_SOCKET, option, _SOCKET_BUFFER_BYTES)
         yield sock
@@ -155,6 +168,7 @@ def kernel_error(error_number: int) -> CommandError:
 
 
 def _encode_message(kind: int, flags: int, sequence: int, body: bytes, subsystem: int = 0) -> bytes:
+    """Encode a message. `subsystem` is given only for the messages that begin and end a batch."""
     length = _MESSAGE_HEADER.size + _NETFILTER_HEADER.size + len(body)
     header = _MESSAGE_HEADER.pack(length, kind, flags | _NLM_F_REQUEST, sequence, 0)
     family = socket.AF_UNSPEC if subsystem else _NFPROTO_INET

@@ -1,8 +1,10 @@
 """Find and enter network namespaces, and run `nft`, `tc` and `ip` in them.
 
 A namespace is identified by its inode, so a fault can be reverted even after the namespace's name or original process
-is gone. The functions block. The reaper, a watchdog process that reverts faults, imports this module, so the module
-must stay small and use only the standard library.
+is gone. All functions are blocking.
+
+The reaper, a watchdog process that reverts faults, imports this module. The module must therefore stay small and use no
+third-party libraries.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ _NOT_FOUND_MESSAGES: Final = ("No such file or directory", "Cannot find device",
 
 
 class CommandError(Exception):
-    """A network tool or netlink request failed. The message quotes its error."""
+    """A network tool or a netlink request failed. The message includes the error from the tool or the kernel."""
 
     def __init__(self, message: str, *, output: str = "") -> None:
         """Create the error. `output` is the tool's complete output, if the tool ran."""
@@ -71,7 +73,7 @@ def own_namespace() -> NetNamespace:
 
 
 def named_namespace(name: str) -> NetNamespace:
-    """Return the namespace with an `ip netns` name. Raises `NamespaceGoneError` or `PermissionError`."""
+    """Return the namespace that `ip netns` lists as `name`. Raises `NamespaceGoneError` or `PermissionError`."""
     path = f"{NAMED_NAMESPACES_DIR}/{name}"
     status = _stat_namespace(path)
     if status.st_dev != os.stat(_OWN_NAMESPACE_PATH).st_dev:
@@ -86,7 +88,9 @@ def namespace_of_process(pid: int) -> NetNamespace:
 
 
 def run(namespace: NetNamespace, command: Sequence[str], text: str = "", fds: Sequence[int] = ()) -> str:
-    """Run a tool in a namespace and return its output. The tool reads `text` and inherits `fds`.
+    """Run a tool in a namespace and return its standard output.
+
+    The tool receives `text` on standard input and inherits the file descriptors `fds`.
 
     Raises:
         NamespaceGoneError: The namespace no longer exists.
@@ -99,8 +103,10 @@ def run(namespace: NetNamespace, command: Sequence[str], text: str = "", fds: Se
 def call_in(namespace: NetNamespace, function: Callable[[], T]) -> T:
     """Call a function in a namespace and return its result.
 
-    Unless the namespace is the process's own, the call runs in a new thread that enters the namespace. Subprocesses of
-    the function run there too. Raises `NamespaceGoneError`, `CommandError`, or the function's own exception.
+    For any namespace other than that of the current process, the call runs in a new thread that enters the namespace.
+    Subprocesses that the function starts inherit the namespace.
+
+    Raises `NamespaceGoneError`, `CommandError`, or any exception that the function raises.
     """
     return function() if namespace.is_own else _call_in_new_thread(partial(enter, namespace), function)
 
@@ -108,7 +114,7 @@ def call_in(namespace: NetNamespace, function: Callable[[], T]) -> T:
 def call_in_empty_namespace(function: Callable[[], T]) -> T:
     """Call a function in a new network namespace that exists only during the call.
 
-    Raises `CommandError` if the namespace cannot be created, or the function's own exception.
+    Raises `CommandError` if the namespace cannot be created. Exceptions from the function are propagated.
     """
     return _call_in_new_thread(_unshare_network, function)
 
@@ -166,7 +172,11 @@ def _run_command(argv: list[str], text: str, fds: Sequence[int]) -> str:
 
 
 def open_namespace(namespace: NetNamespace) -> int:
-    """Open a namespace through its recorded path or any other path to it, and return the descriptor."""
+    """Open a namespace and return the file descriptor.
+
+    The recorded path is tried first. If it no longer leads to the namespace, all other namespace paths are searched for
+    the same inode.
+    """
     for path in (namespace.path, *_namespace_paths()):
         try:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -183,7 +193,10 @@ def open_namespace(namespace: NetNamespace) -> int:
 
 
 def _namespace_paths() -> Iterator[str]:
-    """Yield every path to a network namespace: first mounts, which include named ones, then processes."""
+    """Yield the paths of all network namespaces.
+
+    Mount points, which include those of named namespaces, come first. The /proc path of each process follows.
+    """
     with contextlib.suppress(OSError):
         for line in Path("/proc/self/mountinfo").read_text().splitlines():
             _, _, _, root, mount_point, *_ = line.split(" ")

@@ -17,11 +17,15 @@ from raftchaos.model.faults.host.network_bandwidth import FAULT, NetworkBandwidt
 from raftchaos.threads import run_blocking
 
 _INCOMING_BURST_BYTES: Final = 65_536
-"""The kernel coalesces incoming segments and drops them as one packet, so the burst must hold such a packet."""
+"""The number of bytes by which incoming traffic may briefly exceed the rate.
+
+The kernel merges incoming TCP segments into packets of up to this size, and the limit accepts or drops each packet as a
+whole. The burst must therefore be large enough for one merged packet.
+"""
 
 
 class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
-    """A fault that queues outgoing packets and drops incoming packets above a rate."""
+    """A fault that limits traffic to a rate. Excess outgoing packets are queued, and excess incoming ones dropped."""
 
     qdisc_part = tc.LIMIT
 
@@ -30,17 +34,17 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
         return parameters.direction
 
     def packet_action(self, parameters: NetworkBandwidthParameters) -> PacketAction:
-        """Limit both directions to the same rate."""
+        """Drop incoming packets above the rate, and assign outgoing packets to the rate-limited traffic class."""
         return PacketAction(
             policing_statements(_bytes_per_second(parameters), _INCOMING_BURST_BYTES),
             classifying_statements(tc.class_transitions(self._handle, self.qdisc_part)),
         )
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Revert the limit, and return the fault's counters.
+        """Remove the limit, and return the fault's counters.
 
-        `held_up` counts how often packets were delayed. `touched`, the number of affected packets, is reported as zero
-        unless the limit delayed or dropped a packet.
+        `held_up` counts how often outgoing packets were delayed, and `dropped` counts the incoming packets that were
+        dropped. `touched` is the number of packets that matched the fault, or zero if none was delayed or dropped.
         """
         injection = self._injections.get((key, target))
         if injection is not None and injection.uses_qdisc and injection.may_be_active:
@@ -51,6 +55,7 @@ class NetworkBandwidth(TcFault[NetworkBandwidthParameters]):
         return effect if effect.get("held_up") or effect.get("dropped") else {**effect, "touched": 0}
 
     def _count_overlimits(self, location: TargetLocation) -> int:
+        """Return how often the limit has delayed packets ("overlimits" in `tc`), or 0 if the count cannot be read."""
         try:
             return tc.count_overlimits(location.namespace, location.interface, self._handle)
         except (CommandError, NamespaceGoneError):

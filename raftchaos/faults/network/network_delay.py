@@ -14,7 +14,7 @@ from raftchaos.model.faults.host.network_delay import FAULT, NetworkDelayParamet
 
 
 class NetworkDelay(TcFault[NetworkDelayParameters]):
-    """A fault that sends outgoing packets through netem."""
+    """A fault that sends outgoing packets through netem, the kernel's network emulator."""
 
     qdisc_part = tc.DELAY
 
@@ -27,7 +27,7 @@ class NetworkDelay(TcFault[NetworkDelayParameters]):
         return PacketAction(outgoing=classifying_statements(tc.class_transitions(self._handle, self.qdisc_part)))
 
     def install_classes(self, namespace: NetNamespace, interface: str, parameters: NetworkDelayParameters) -> None:
-        """Add the delaying traffic classes to the interface's queueing discipline."""
+        """Add the traffic classes that delay packets to the interface's queueing discipline."""
         tc.add_delay(namespace, interface, self._handle, netem_arguments(parameters), self._host.inherited_fds)
 
 

@@ -1,13 +1,14 @@
 """The base classes of the faults that consist of nftables rules.
 
-The rules match packets by host, port and interface, count them, and expire with the *lease*, the time until which the
-node may keep faults active.
+The rules match packets by host, port and interface, and count the matches. They expire at the end of the *lease*, the
+period during which this machine may keep faults active. A *peer* is the raftchaos daemon on one machine.
 
-An *injection* is one fault on one target. Its *effect* is a set of counters, of which `touched` is the number of
-affected packets. Its *undo steps* are plain data that let the *reaper*, a watchdog process, revert it. A *peer* is the
-raftchaos daemon on a node.
+An *injection* is one fault on one target. It is identified by the fault's `key` and the target's name. Its *effect* is
+a dictionary of counters, in which `touched` is the number of affected packets. Its *undo steps* are plain data that
+tell the *reaper*, a watchdog process, how to revert the injection.
 
-`PacketFilterFault` is the ready-made subclass for faults that only drop or reject packets.
+`NftFault` is the abstract base class. `PacketFilterFault` is a concrete subclass for faults that only drop or reject
+packets.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class TargetLocation:
     namespace: NetNamespace
     interface: str
     allows_self_harm: bool
-    """Whether the experiment has turned off the `selfHarm` safety check, which keeps the peer reachable."""
+    """Whether the experiment has turned off `selfHarm`, the safety check against isolating this peer."""
     interface_index: int = 0
     """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
 
@@ -68,6 +69,7 @@ class NetworkInjection:
     name: str
     """The prefix of the names of the injection's nftables objects."""
     steps: list[UndoStep]
+    """The undo steps, in the order in which the injection makes its changes. They are executed in reverse."""
     may_be_active: bool = False
     """Whether the rules may exist in the kernel."""
     is_installed: bool = False
@@ -77,16 +79,21 @@ class NetworkInjection:
     lost_reason: str = ""
     """The reason why the injection ended without being reverted, or an empty string."""
     namespace_fd: int | None = None
-    """A descriptor that keeps a pod's namespace, and thus the rules' counters, alive if the pod is deleted."""
+    """An open file descriptor of a pod's network namespace.
+
+    It keeps the namespace alive, so that the rules' counters can still be read if the pod is deleted.
+    """
     uses_qdisc: bool = False
-    """Whether the injection needs the peer's qdisc on its interface."""
+    """Whether the injection relies on a queueing discipline (qdisc) that the peer installed on the interface."""
     effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
     host_watcher: host_resolver.HostWatcher | None = None
+    """The watcher that adds new addresses to the rules when the remote hosts' names resolve differently."""
 
 
 class NftFault(CatalogueFault[P], Generic[P]):
     """A fault made of nftables rules. Subclasses define which packets match and what happens to them."""
 
+    # The kernel deactivates the rules when the lease ends, so `renew` must be called.
     holds_deadline = True
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
@@ -104,7 +111,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
 
     @abstractmethod
     def packet_match(self, parameters: P, interface: str) -> PacketMatch:
-        """Return the conditions that select packets, except for the remote hosts."""
+        """Return the conditions that select packets. The caller adds the condition on remote hosts."""
 
     @abstractmethod
     def packet_action(self, parameters: P) -> PacketAction:
@@ -134,7 +141,10 @@ class NftFault(CatalogueFault[P], Generic[P]):
         is_own_namespace: bool,
         cluster: Sequence[tuple[self_isolation_check.Address, int]],
     ) -> None:
-        """Raise `Refused` if the fault would cut this peer off from its cluster."""
+        """Raise `Refused` if the fault would cut this peer off from its cluster.
+
+        `cluster` holds the address and port of each endpoint of the cluster's peers.
+        """
         self_isolation_check.check_packet_match(
             packet_match, own=is_own_namespace, cluster=cluster, ephemeral=target_resolver.ephemeral_ports()
         )
@@ -145,7 +155,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
     # ---- The `Fault` protocol
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
-        """Return the targets in each selected namespace. All host names must be resolvable."""
+        """Return the names of the targets in all selected namespaces. Fails if a host name cannot be resolved."""
         networks, host_names = host_resolver.split_hosts(parameters.remote_hosts or ())
         networks += host_resolver.resolve_names_blocking(host_names)
         locations: dict[str, TargetLocation] = {}
@@ -153,6 +163,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
             locations |= self.locate_targets(parameters, namespace, SELF_HARM in node.disarmed, networks)
         for location in locations.values():
             cluster_endpoints, _ = self_isolation_check.split_cluster_addresses(self._host.cluster_addresses())
+            # This call is made only for its safety check, which may raise `Refused`.
             self._checked_match(parameters, location, networks, cluster_endpoints)
         for target, location in locations.items():
             self._resolved[target] = location
@@ -191,7 +202,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         networks += await host_resolver.resolve_names(host_names)
 
         async def authorize(addresses: Sequence[Network]) -> None:
-            """Check the permission for these addresses. A name may resolve differently than at the last check."""
+            """Check that the fault may affect these addresses, since DNS answers can change after authorization."""
             if host_names:
                 await check_discovered_target(target, parameters.with_remote_hosts(list(map(str, addresses))))
 
@@ -209,18 +220,19 @@ class NftFault(CatalogueFault[P], Generic[P]):
             await self._translate_errors(run_blocking(_pin_namespace, injection))
         await self.prepare(injection, parameters)
         rule_spec = ruleset.RuleSpec(self._table, injection.name, comment, packet_match, self.packet_action(parameters))
-        text = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
-        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, text)))
+        rules_script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(lease_end))
+        await self._translate_errors(self._install_batcher.submit((injection.location.namespace, rules_script)))
         injection.expires_at = lease_end
         injection.is_installed = True
         if host_names:
 
             async def add_addresses(addresses: list[Network]) -> None:
+                """Repeat the safety and permission checks for newly resolved addresses, and update the rules."""
                 self._checked_match(parameters, injection.location, addresses, cluster_endpoints)
                 await authorize(addresses)
-                hosts = ruleset.render_host_sets(self._table, injection.name, addresses)
+                host_sets_script = ruleset.render_host_sets(self._table, injection.name, addresses)
                 await self._translate_errors(
-                    run_blocking(refill_sets, injection.location.namespace, hosts, self._host.inherited_fds)
+                    run_blocking(refill_sets, injection.location.namespace, host_sets_script, self._host.inherited_fds)
                 )
 
             injection.host_watcher = host_resolver.HostWatcher(host_names, networks, add_addresses)
@@ -236,12 +248,13 @@ class NftFault(CatalogueFault[P], Generic[P]):
         packet_match = self.packet_match(parameters, location.interface)
         if parameters.remote_hosts is not None:
             packet_match = replace(packet_match, hosts=tuple(networks))
-        if not location.allows_self_harm and not location.namespace.pod:  # A pod may be isolated completely.
+        # The check is skipped for pods, because isolating a pod completely is allowed.
+        if not location.allows_self_harm and not location.namespace.pod:
             self.check_self_isolation(parameters, packet_match, location.namespace.is_own, cluster)
         return packet_match
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Run the undo steps as the reaper would, and return the rules' counters as the effect."""
+        """Run the same undo steps that the reaper would run, and return the injection's effect."""
         injection = self._injections.get((key, target))
         if injection is None:
             return {"touched": 0}
@@ -259,6 +272,7 @@ class NftFault(CatalogueFault[P], Generic[P]):
         return dict(injection.effect)
 
     async def _run_undo_step(self, injection: NetworkInjection, step: UndoStep) -> None:
+        # Use the current path, which `_pin_namespace` may have changed since the step was created.
         step = {**step, "path": injection.location.namespace.path}
         if step["do"] == "network.rules":
             await self._delete_batcher.submit((injection, step))
@@ -275,25 +289,25 @@ class NftFault(CatalogueFault[P], Generic[P]):
                 and ruleset.needs_renewal(injection.expires_at, lease_end)
             ):
                 by_namespace.setdefault(injection.location.namespace, {})[injection.name] = injection
-        failure = None
+        error_message = None
         for namespace, injections in by_namespace.items():
             try:
                 renewal = partial(nftables.renew, self._table, list(injections), _remaining_lease_seconds(lease_end))
-                expired = await run_blocking(netns.call_in, namespace, renewal)
+                expired_names = await run_blocking(netns.call_in, namespace, renewal)
                 for name, injection in injections.items():
                     injection.expires_at = lease_end
-                    if name in expired and injection.is_installed:
+                    if name in expired_names and injection.is_installed:
                         injection.lost_reason = "its nftables rules have expired or were deleted"
             except NamespaceGoneError as error:
                 for injection in injections.values():
                     injection.lost_reason = str(error)
             except CommandError as error:
-                failure = str(error)
-        if failure:
-            raise InjectionFailed(f"cannot extend the lease of the nftables rules: {failure}")
+                error_message = str(error)
+        if error_message:
+            raise InjectionFailed(f"cannot extend the lease of the nftables rules: {error_message}")
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections that could not be renewed because their rules are gone."""
+        """Return the reason for each injection that has ended unexpectedly, for example because its rules are gone."""
         return {
             key_and_target: injection.lost_reason
             for key_and_target, injection in self._injections.items()
@@ -322,11 +336,15 @@ class NftFault(CatalogueFault[P], Generic[P]):
                 os.close(injection.namespace_fd)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return this peer's active rules in its own namespace, in named namespaces and in those of its injections."""
-        by_name = {injection.name: key_and_target for key_and_target, injection in self._injections.items()}
+        """Return the key and target of each injection of this fault type whose rules are active in the kernel.
+
+        The search covers the peer's own namespace, the namespaces that `ip netns` lists, and the namespaces of known
+        injections. Rules that belong to no known injection get the target `network:<injection name>`.
+        """
+        known_by_name = {injection.name: key_and_target for key_and_target, injection in self._injections.items()}
         namespaces = [injection.location.namespace for injection in self._injections.values()]
-        live_keys = await run_blocking(live_rules.find_live_injections, self._table, self.type, namespaces)
-        return [by_name.get(name, (key, f"network:{name}")) for name, key in live_keys.items()]
+        active_keys_by_name = await run_blocking(live_rules.find_live_injections, self._table, self.type, namespaces)
+        return [known_by_name.get(name, (key, f"network:{name}")) for name, key in active_keys_by_name.items()]
 
     @staticmethod
     async def _translate_errors(operation: Awaitable[object]) -> None:
@@ -345,9 +363,10 @@ class NftFault(CatalogueFault[P], Generic[P]):
 
 
 def _pin_namespace(injection: NetworkInjection) -> None:
-    """Keep the injection's namespace open.
+    """Keep the injection's namespace alive by opening it, and refer to it through the descriptor from now on.
 
-    The descriptor is stored by the worker thread itself, because the awaiting task may be canceled.
+    This function runs in a worker thread. It stores the descriptor instead of returning it, because a result would be
+    lost if the awaiting task were canceled.
     """
     injection.namespace_fd = netns.open_namespace(injection.location.namespace)
     injection.location = replace(
@@ -357,9 +376,10 @@ def _pin_namespace(injection: NetworkInjection) -> None:
 
 
 def _delete_rules_batch(batch: Sequence[tuple[NetworkInjection, UndoStep]]) -> list[dict[str, int] | Exception]:
-    """Delete the rules of several injections.
+    """Delete the rules of several injections, and return the final counters or the error of each.
 
-    The final counters are stored by the worker thread itself, because the awaiting task may be canceled.
+    This function runs in a worker thread. It also adds the counters to each injection's effect, because the result
+    would be lost if the awaiting task were canceled.
     """
     outcomes = undo.delete_rules([step for _, step in batch])
     for (injection, _), outcome in zip(batch, outcomes, strict=True):
@@ -376,7 +396,7 @@ def _remaining_lease_seconds(lease_end: float) -> float:
 
 
 class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT]):
-    """A fault that needs only nftables rules. Its target is `network:<selected packets>`."""
+    """A fault that only drops or rejects packets. Its target is `network:<description of the matched packets>`."""
 
     def __init__(
         self,
@@ -399,7 +419,7 @@ class PacketFilterFault(NftFault[NetworkParametersT], Generic[NetworkParametersT
 
 
 def build_packet_match(parameters: NetworkParameters, interface: str, direction: str) -> PacketMatch:
-    """Convert parameters into the conditions that select packets, except for the remote hosts."""
+    """Convert parameters into the conditions that select packets. The condition on remote hosts is left unset."""
     return PacketMatch(
         interface=interface,
         protocol=parameters.protocol or "",

@@ -1,18 +1,19 @@
 """Read and change the nftables objects of injections in batches, directly over netlink.
 
-An *injection* is one fault on one target. It is identified by an nftables table and by the common prefix of its
-objects' names (see `raftchaos.faults.network.rule_names`). Its rules apply only while its set `live` has elements, and
-those elements expire unless they are renewed.
+An *injection* is one fault on one target. Its objects are in one nftables table, and their names start with the
+*injection name* and a dot (see `raftchaos.faults.network.rule_names`). Its rules apply only while its set `live` has
+elements, and those elements expire unless they are renewed.
 
-The `nft` tool reads all existing rules before each command, and starts over if they change in the meantime. The few
-netlink messages sent here take milliseconds and need no subprocess.
+This module avoids the `nft` tool where it can. That tool reads all existing rules before each command, and starts over
+if they change in the meantime. In contrast, the few netlink messages sent here take milliseconds and need no
+subprocess.
 
-New rules are still encoded by `nft`. The tool runs in an empty network namespace, where it has no existing rules to
-read. The encoded rules are then exported from there and sent to the target namespace.
+`nft` is needed only to compile new rules. It runs in a temporary, empty network namespace, where it has no existing
+rules to read. The compiled rules are then exported from that namespace and imported into the target namespace.
 
-The functions block, work in the network namespace of the calling thread, and raise `CommandError` with the kernel's
-error. The reaper, a watchdog process that reverts faults, imports this module, so the module may use only the standard
-library.
+All functions are blocking. Those that take no namespace use the network namespace of the calling thread, and raise
+`CommandError` if the kernel reports an error. The reaper, a watchdog process that reverts faults, imports this module,
+so the module must not use third-party libraries.
 """
 
 from __future__ import annotations
@@ -61,12 +62,12 @@ _NLM_F_CREATE = 0x400
 _NLM_F_APPEND = 0x800
 
 # The NFTA_* attribute types of the same header.
-_TABLE_NAME = 1  # All object types use this number for the name of their table.
+_TABLE_NAME = 1  # The attribute that holds the table's name has this number in every object type.
 _CHAIN_NAME = 3
 _RULE_CHAIN = 2
 _RULE_EXPRESSIONS = 4
 _RULE_USER_DATA = 7
-_SET_NAME = 2  # Lists of set elements use the same number.
+_SET_NAME = 2  # Messages about set elements use the same number for the set's name.
 _SET_USER_DATA = 13
 _SET_ELEMENTS = 3
 _LIST_ITEM = 1
@@ -88,7 +89,7 @@ _MAX_BATCH_SIZE: Final = 250
 """The limit on injections per transaction, so that the kernel's replies fit into a default socket buffer."""
 _NFTA_SET_ID: Final = 10
 _UDATA_SET_COMMENT: Final = 7
-"""The type of the comment within the user data that libnftnl attaches to a set."""
+"""The type number of the comment entry in the user data that libnftnl attaches to a set."""
 _EXPORTED_OBJECT_TYPES: Final = (
     (_GET_TABLE, _NEW_TABLE, (1, 2, 6)),
     (_GET_OBJECT, _NEW_OBJECT, (1, 2, 3, 4, 8)),
@@ -97,15 +98,19 @@ _EXPORTED_OBJECT_TYPES: Final = (
 )
 """The object types that must exist before set elements and rules can be created.
 
-Each entry holds the message that lists the objects, the message that creates one, and the NFTA_* numbers of the
-attributes to copy. The kernel reports more attributes than these, but rejects some of them in a request.
+Each entry holds the message type that lists the objects, the message type that creates one, and the NFTA_* numbers of
+the attributes to copy. Other attributes are not copied, because the kernel reports some that it rejects in a request.
 """
 _INJECTION_OBJECT_TYPES: Final = (
     (_DELETE_CHAIN, _GET_CHAIN, _CHAIN_NAME),
     (_DELETE_SET, _GET_SET, _SET_NAME),
     (_DELETE_OBJECT, _GET_OBJECT, _OBJECT_NAME),
 )
-"""The object types that an injection owns: the delete message, the list message, and the name attribute."""
+"""The object types that an injection owns.
+
+Each entry holds the message type that deletes an object, the message type that lists the objects, and the attribute
+that contains an object's name.
+"""
 _NAME_ATTRIBUTE_BY_DELETE_TYPE: Final = {kind: attribute for kind, _, attribute in _INJECTION_OBJECT_TYPES}
 _MAX_DELETE_ATTEMPTS: Final = 20
 
@@ -119,7 +124,7 @@ def list_tables() -> list[str]:
 
 
 def list_live(table: str) -> dict[str, str]:
-    """Return the comment of each active injection in a table, by injection name."""
+    """Return the comment on the `live` set of each active injection in a table, by injection name."""
     comments = {}
     for body in _query(_GET_SET, encode_attribute(_TABLE_NAME, table)):
         attributes = parse_attributes(body)
@@ -161,11 +166,11 @@ def read_counters(table: str, name: str, counter_names: Sequence[str]) -> dict[s
 
 
 def delete(table: str, names: Sequence[str]) -> dict[str, str]:
-    """Delete injections from a table, and delete the table along with its last injection.
+    """Delete the named injections from a table. If no other injection remains, delete the whole table.
 
-    The transaction names the ruleset's *generation* (its version number) at the time of reading. If the rules have
-    changed since then, the kernel rejects the transaction and this function starts over. Rules that were just added are
-    therefore never deleted with the table.
+    Each attempt reads the ruleset's *generation* (version number) before it lists the objects, and includes that number
+    in the transaction. If the ruleset has changed in between, the kernel rejects the transaction and this function
+    starts over. Deleting the table therefore never removes rules that were added concurrently.
 
     Returns:
         The error message for each injection that could not be deleted. A missing injection counts as deleted.
@@ -188,6 +193,7 @@ def delete(table: str, names: Sequence[str]) -> dict[str, str]:
         except GenerationChangedError:
             continue
         if empties_table:
+            # The table counts as deleted if there was no error, or if it did not exist (ENOENT).
             is_deleted = errors.get(0, errno.ENOENT) == errno.ENOENT
             return {} if is_deleted else dict.fromkeys(batch, os.strerror(errors[0]))
         failures |= _describe_errors(batch, errors)
@@ -198,11 +204,11 @@ def delete(table: str, names: Sequence[str]) -> dict[str, str]:
 
 
 def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
-    """Make injections expire `timeout` seconds from now.
+    """Make the named injections expire `timeout` seconds from now.
 
     Returns:
-        The error message for each injection that is missing or has expired. These are not revived. All others are
-        renewed.
+        The error message for each injection that is missing or has already expired. Such an injection stays inactive.
+        All others are renewed.
     """
     milliseconds = struct.pack(">Q", max(1, int(timeout * 1000)))
     old_elements = _live_elements(b"")
@@ -210,6 +216,7 @@ def renew(table: str, names: Sequence[str], timeout: float) -> dict[str, str]:
     failures: dict[str, str] = {}
     for start in range(0, len(names), _MAX_BATCH_SIZE):
         batch = {name: _live_set_attributes(table, name) for name in names[start : start + _MAX_BATCH_SIZE]}
+        # One error aborts the whole transaction, so repeat it without the injections that failed.
         while batch:
             groups = [
                 [(_DELETE_ELEMENT, 0, live_set + old_elements), (_NEW_ELEMENT, _NLM_F_CREATE, live_set + new_elements)]
@@ -240,9 +247,11 @@ def export_ruleset() -> list[NetlinkMessage]:
                 elements += netlink.dump(_GET_ELEMENT, filter_attributes(body, (_TABLE_NAME, _SET_NAME)))
             messages.append((create_type, _NLM_F_CREATE, filter_attributes(body, attribute_types) + set_id))
             if create_type == _NEW_SET:
+                # This message flushes the set, in case it already exists where the ruleset is imported.
                 messages.append((_DELETE_ELEMENT, 0, filter_attributes(body, (_TABLE_NAME, _SET_NAME))))
             if create_type == _NEW_CHAIN:
                 chain_attribute = encode_attribute(_RULE_CHAIN, parse_attributes(body)[_CHAIN_NAME])
+                # This message flushes the chain, in case it already exists where the ruleset is imported.
                 messages.append((_DELETE_RULE, 0, filter_attributes(body, (_TABLE_NAME,)) + chain_attribute))
     messages += [(_NEW_ELEMENT, _NLM_F_CREATE, body) for body in elements if parse_attributes(body).get(_SET_ELEMENTS)]
     rule_attributes = (_TABLE_NAME, _RULE_CHAIN, _RULE_EXPRESSIONS, _RULE_USER_DATA)
@@ -274,21 +283,27 @@ def _query(kind: int, body: bytes, *, single: bool = False) -> list[bytes]:
 
 
 def _list_injection_objects(table: str) -> dict[str, list[tuple[int, bytes]]]:
-    """Return the objects of each injection in a table, as pairs of delete message type and full name."""
+    """Return the objects in a table, by injection name.
+
+    Each object is a pair of the message type that deletes it and its full name.
+    """
     objects: dict[bytes, list[tuple[int, bytes]]] = {}
     encoded_table = table.encode() + b"\0"
     for delete_type, list_type, name_attribute in _INJECTION_OBJECT_TYPES:
         for body in _query(list_type, encode_attribute(_TABLE_NAME, table)):
             full_name = find_attribute(body, name_attribute)
             prefix, _, suffix = full_name.partition(b".")
-            # The table is compared because the kernel lists the chains of all tables.
+            # Check the table's name, because the kernel lists the chains of all tables regardless of the request.
             if suffix and find_attribute(body, _TABLE_NAME) == encoded_table:
                 objects.setdefault(prefix, []).append((delete_type, full_name))
     return {decode_string(prefix): entries for prefix, entries in objects.items()}
 
 
 def _deletion_messages(table: str, objects: Sequence[tuple[int, bytes]]) -> list[NetlinkMessage]:
-    """Return the messages that delete an injection's objects. Rules come first, as they refer to the rest."""
+    """Return the messages that delete an injection's objects.
+
+    The rules are deleted first, because they refer to the other objects.
+    """
     table_attribute = encode_attribute(_TABLE_NAME, table)
     messages = [
         (_DELETE_RULE, 0, table_attribute + encode_attribute(_RULE_CHAIN, full_name))
@@ -324,7 +339,10 @@ def _parse_counter(body: bytes) -> tuple[int, int]:
 
 
 def _parse_comment(user_data: bytes) -> str:
-    """Return the comment from a set's user data, a list of type (one byte), length (one byte) and value."""
+    """Return the comment from a set's user data.
+
+    The user data is a sequence of entries, each with a one-byte type, a one-byte length and a value.
+    """
     offset = 0
     while offset + 2 <= len(user_data):
         if user_data[offset] == _UDATA_SET_COMMENT:
@@ -334,11 +352,12 @@ def _parse_comment(user_data: bytes) -> str:
 
 
 def install_rules(scripts: Sequence[NamespacedScript], fds: Sequence[int] = ()) -> list[Exception | None]:
-    """Install several scripts, in one batch per namespace. `nft` inherits `fds`.
+    """Install the rules of several scripts, in one batch per namespace. `nft` inherits the file descriptors `fds`.
+
+    If a batch fails, its scripts are retried one at a time, so that a failing script does not affect the others.
 
     Returns:
-        For each script, None or its `NamespaceGoneError` or `CommandError`. A failing script does not affect the
-        others.
+        For each script, None on success, or else the `NamespaceGoneError` or `CommandError` that it caused.
     """
     errors: list[Exception | None] = [None] * len(scripts)
     for namespace in dict.fromkeys(namespace for namespace, _ in scripts):
@@ -356,7 +375,8 @@ def _install_script(namespace: NetNamespace, script: str, fds: Sequence[int]) ->
         messages = netns.call_in_empty_namespace(partial(_compile_script, script, fds))
         netns.call_in(namespace, partial(import_ruleset, messages))
         return
-    # Fall back to plain `nft`, which needs no new namespace and gives better error messages.
+    # Fall back to running `nft` in the target namespace. This needs no temporary namespace and gives better error
+    # messages.
     netns.run(namespace, ["nft", "-f", "-"], script, fds)
 
 
@@ -369,10 +389,13 @@ def refill_sets(namespace: NetNamespace, script: str, fds: Sequence[int] = ()) -
         messages = netns.call_in_empty_namespace(partial(_compile_script, script, fds))
         netns.call_in(namespace, partial(import_set_elements, messages))
         return
+    # Fall back to running `nft` in the target namespace. Omit the declarations, so that no table or set is created.
     lines = [line for line in script.splitlines() if not line.startswith(("add table ", "add set "))]
     netns.run(namespace, ["nft", "-f", "-"], "\n".join([*lines, ""]), fds)
 
 
 def _compile_script(script: str, fds: Sequence[int]) -> list[NetlinkMessage]:
+    """Load a script with `nft` and export the resulting ruleset. The calling thread must be in an empty namespace."""
+    # With `own_namespace()`, `netns.run` does not switch namespaces, so `nft` inherits this thread's empty one.
     netns.run(netns.own_namespace(), ["nft", "-f", "-"], script, fds)
     return export_ruleset()

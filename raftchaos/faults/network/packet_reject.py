@@ -1,4 +1,4 @@
-"""The `packet_reject` fault, which uses nftables to reject packets with an error to the sender.
+"""The `packet_reject` fault, which uses nftables to discard packets and return an error to their sender.
 
 Its parameters are defined in `raftchaos.model.faults.host.packet_reject`.
 """
@@ -13,4 +13,5 @@ from raftchaos.model.faults.host.packet_reject import FAULT, PacketRejectParamet
 
 def make(host: Host) -> PacketFilterFault[PacketRejectParameters]:
     """Create the fault."""
+    # `answer` selects the error that the sender receives, such as a TCP reset.
     return PacketFilterFault(FAULT, PacketRejectParameters, host, lambda parameters: reject_action(parameters.answer))

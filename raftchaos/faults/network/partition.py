@@ -1,4 +1,4 @@
-"""The `partition` fault, which drops all packets to and from some hosts with nftables.
+"""The `partition` fault, which uses nftables to drop all packets to and from the selected hosts.
 
 Its parameters are defined in `raftchaos.model.faults.host.partition`.
 """

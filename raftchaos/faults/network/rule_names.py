@@ -1,8 +1,8 @@
 """Name the nftables objects of one injection and build the `nft -f` script that creates them.
 
-An *injection* is one fault on one target. Each raftchaos daemon has one table per network namespace, which holds all
-its injections. An injection's sets, counters and chains are named `<injection name>.<suffix>`. Objects without a dot in
-their names are shared by all injections.
+An *injection* is one fault on one target. In each network namespace, a raftchaos daemon keeps all of its injections in
+one nftables table. An injection's sets, counters and chains are named `<injection name>.<suffix>`. Objects without a
+dot in their names are shared by all injections.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ class NftScriptBuilder:
     """A builder of an idempotent `nft` script: existing objects are flushed and then refilled."""
 
     def __init__(self, table: str, prefix: str) -> None:
+        """Start a script for `table`. `prefix` is the injection's name."""
         self._table = table
         self._prefix = prefix
         self._declarations: dict[str, None] = {f"add table inet {table}": None}
@@ -21,13 +22,16 @@ class NftScriptBuilder:
         self._rules: list[str] = []
 
     def add_live_set(self, comment: str, timeout: float) -> None:
-        """Add the `live` set, which every rule checks first. Its elements expire after `timeout` seconds."""
+        """Add the `live` set, whose elements expire after `timeout` seconds.
+
+        The injection's rules check this set first, so they stop matching packets when the elements expire.
+        """
         milliseconds = max(1, int(timeout * 1000))
         definition = f'typeof meta nfproto; flags timeout; comment "{comment}"'
         self.add_set("live", definition, [f"{family} timeout {milliseconds}ms" for family in ("ipv4", "ipv6")])
 
     def add_set(self, name: str, definition: str, elements: Sequence[str], *, shared: bool = False) -> str:
-        """Add a set, and return the expression by which rules refer to it."""
+        """Add a set, and return the expression by which rules refer to it. A `shared` set's name gets no prefix."""
         full_name = name if shared else self.qualified_name(name)
         self._declare("set", full_name, definition)
         if elements:
@@ -39,7 +43,10 @@ class NftScriptBuilder:
         self._declarations[f"add counter inet {self._table} {self.qualified_name(name)}"] = None
 
     def add_chain(self, name: str, rules: Sequence[str], hook_spec: str = "", *, shared: bool = False) -> str:
-        """Add a chain and return its full name. For a base chain, `hook_spec` comes from `base_chain_spec`."""
+        """Add a chain and return its full name. A `shared` chain's name gets no prefix.
+
+        To attach the chain to a netfilter hook, pass the result of `base_chain_spec` as `hook_spec`.
+        """
         full_name = name if shared else self.qualified_name(name)
         self._declare("chain", full_name, hook_spec)
         self._rules += [f"add rule inet {self._table} {full_name} {rule}" for rule in rules]
@@ -60,5 +67,5 @@ class NftScriptBuilder:
 
 
 def base_chain_spec(kind: str, hook: str, priority: int) -> str:
-    """Return the definition that attaches a chain to a netfilter hook with the given priority."""
+    """Return the definition that attaches a chain to a netfilter hook. `kind` is the chain type, such as "filter"."""
     return f"type {kind} hook {hook} priority {priority}; policy accept"

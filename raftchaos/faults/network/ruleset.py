@@ -1,20 +1,22 @@
 """Generate the nftables rules of one injection as text. The module performs no I/O.
 
-An *injection* is one fault on one target. The *lease* is the time until which the node may keep faults active.
+An *injection* is one fault on one target. Its *key* identifies the fault within an experiment. The *lease* is the
+period during which this machine may keep faults active.
 
-A *peer* (the raftchaos daemon on a node) has one table of the inet family per network namespace. Each injection has
-these objects in it:
+A *peer* (a raftchaos daemon) has one table of the inet family per network namespace. Each injection has these objects
+in that table:
 
-- The set `live` holds the elements ipv4 and ipv6, which expire with the lease. Every rule checks this set first, so the
-  kernel itself ends the fault.
-- Base chains match packets in the output and forward hooks (outgoing) and in the input and forward hooks (incoming).
-  They apply the action directly or `goto` a chain that does, so a packet is handled once per hook.
-- The sets `hosts4` and `hosts6` hold the remote hosts, unless these are a single literal address.
+- The set `live` holds the elements ipv4 and ipv6, which expire when the lease ends. A packet matches only if its
+  address family is in this set, so the kernel ends the fault by itself.
+- Base chains match outgoing packets in the output and forward hooks, and incoming packets in the input and forward
+  hooks. A base chain applies the action directly, or passes the packet with `goto` to a chain that applies it. A `goto`
+  does not return, so each base chain handles a packet only once.
+- The sets `hosts4` and `hosts6` hold the remote hosts. A single literal address is written into the rule instead.
 
-Every `nft` command on the machine reads all of these objects, so they are kept to a minimum.
+Every `nft` command on the machine reads all of these objects, so an injection creates as few of them as possible.
 
-The rules see addresses as a local process does. The output chain runs before destination NAT (priority raw), and the
-input chain runs after source NAT.
+The rules see the same addresses as a local process, because the output chain runs before destination NAT and the input
+chain runs after source NAT.
 """
 
 from __future__ import annotations
@@ -37,18 +39,27 @@ OUTGOING: Final = "outgoing"
 PASSED_COUNTER: Final = "passed"
 """The counter of matched packets that a probabilistic fault let through."""
 EARLY_PRIORITY: Final = -300
-"""The priority of outgoing chains: raw, which precedes connection tracking and the host's own rules."""
+"""The priority of chains for outgoing packets.
+
+This is the nftables priority "raw", so the chains run before connection tracking and before the machine's own rules.
+"""
 LATE_PRIORITY: Final = 300
-"""The priority of incoming chains, which follows all of the host's own rules."""
+"""The priority of chains for incoming packets, which makes them run after all of the machine's own rules."""
 DISCARD_MARK: Final = 0x72616674
 """The packet mark that means: drop this packet when it arrives on loopback. See `_silent_drop_statements`."""
 _FAMILIES: Final = (("ip", 4, "127.0.0.1"), ("ip6", 6, "::1"))
+"""For each IP version: its nftables keyword, its number and its loopback address."""
 COUNTERS: Final = (INCOMING, OUTGOING, PASSED_COUNTER, "dropped")
+"""The names of all counters that an injection can have. `dropped` counts packets above a bandwidth limit."""
 _MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
 
 _RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
-"""Rejects TCP packets. Resets are exempt, or the rule would also match those that it sends over loopback."""
+"""The template of a statement that rejects TCP packets with a reset.
+
+The statement skips packets that are themselves resets. Otherwise it would also reject the resets that it sends over
+loopback.
+"""
 _REJECT_STATEMENTS: Final = {
     "tcpReset": (_RESET_STATEMENT,),
     "portUnreachable": ("{} reject with icmpx type port-unreachable",),
@@ -56,6 +67,7 @@ _REJECT_STATEMENTS: Final = {
     "adminProhibited": ("{} reject with icmpx type admin-prohibited",),
     "closed": (_RESET_STATEMENT, "meta l4proto udp {} reject with icmpx type port-unreachable"),
 }
+"""The statement templates for each kind of rejection. `{}` stands for the probability condition and the counter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,15 +76,15 @@ class PacketMatch:
 
     interface: str = ""
     protocol: str = ""
-    """"tcp", "udp" or "icmp", or an empty string for any protocol."""
+    """The protocol ("tcp", "udp" or "icmp"), or an empty string for any protocol."""
     ports: Ports = ()
     """The remote port ranges."""
     local_ports: Ports = ()
-    """The port ranges on this node."""
+    """The local port ranges."""
     hosts: tuple[Network, ...] | None = None
     """The remote hosts, or None for any host."""
     has_host_names: bool = False
-    """Whether some hosts came from names, whose addresses may change."""
+    """Whether some of the hosts were resolved from DNS names, so that their addresses may change."""
     incoming: bool = True
     outgoing: bool = True
     loopback: bool = False
@@ -107,7 +119,7 @@ class RuleSpec:
 
 
 def table_name(owner: str) -> str:
-    """Return the name of a peer's table. It depends on the peer's ID, since a machine may run several peers."""
+    """Return the name of a peer's table. It is derived from `owner`, the peer's ID, as peers may share a machine."""
     return f"{TABLE_PREFIX}{hashlib.sha256(owner.encode()).hexdigest()[:8]}"
 
 
@@ -117,10 +129,10 @@ def injection_name(fault: str, key: str, target: str) -> str:
 
 
 def needs_renewal(expires_at: float, lease_end: float) -> bool:
-    """Return whether rules that expire at `expires_at` should be extended now.
+    """Return whether rules that expire at `expires_at` should now be extended to `lease_end`.
 
     Only whole seconds are compared, so that all faults are renewed together, once per second. More frequent changes
-    would hinder `nft`, which starts over whenever the rules change while it reads them.
+    would slow down any running `nft` command, which starts over whenever the rules change while it reads them.
     """
     return int(lease_end) > int(expires_at)
 
@@ -154,8 +166,8 @@ def reject_action(answer: str, percent: float = 100) -> PacketAction:
     """Return the action that rejects a percentage of the packets with an error.
 
     Args:
-        answer: "tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited", or "closed", which imitates a port
-            without a listener.
+        answer: The error that the sender receives: "tcpReset", "portUnreachable", "hostUnreachable", "adminProhibited"
+            or "closed". The last one imitates a port without a listener.
     """
     condition = _probability_condition(percent)
     incoming, outgoing = (
@@ -181,9 +193,10 @@ def policing_statements(bytes_per_second: int, burst: int) -> tuple[str, ...]:
 
 
 def classifying_statements(transitions: Sequence[tuple[str, str]]) -> tuple[str, ...]:
-    """Return statements that assign outgoing packets to classes of the peer's qdisc.
+    """Return statements that assign outgoing packets to traffic classes of the peer's queueing discipline.
 
-    Each transition is a pair of the packet's current class ("" for any) and its new class.
+    Each transition is a pair of the packet's current class ("" for any) and its new class. The class is stored in the
+    packet's `meta priority` field.
     """
     statements = [f"counter name {OUTGOING}"]
     for current_class, new_class in transitions:
@@ -216,7 +229,7 @@ def render_rules(spec: RuleSpec, timeout: float) -> str:
 
 
 def render_host_sets(table: str, name: str, hosts: Sequence[Network]) -> str:
-    """Return the `nft -f` script for only the host sets of an injection."""
+    """Return an `nft -f` script that defines only the sets `hosts4` and `hosts6` of the injection `name`."""
     builder = NftScriptBuilder(table, name)
     for _, version, _ in _FAMILIES:
         _add_hosts_set(builder, version, hosts)
@@ -247,6 +260,8 @@ def effect_from_counters(counters: Mapping[str, tuple[int, int]]) -> dict[str, i
 
 def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, action: PacketAction) -> None:
     forward_statement = output_statement = _action_statement(builder, "do_outgoing", action.outgoing)
+    # For a silent drop, locally sent packets are redirected to loopback. The output chain then needs the type "route",
+    # so that the kernel routes each packet again after its destination has changed.
     if action.drops_silently:
         output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))
     chain_type = "route" if action.drops_silently else "filter"
@@ -265,8 +280,9 @@ def _add_outgoing_chains(builder: NftScriptBuilder, packet_match: PacketMatch, a
 def _silent_drop_statements(builder: NftScriptBuilder, statements: Sequence[str]) -> list[str]:
     """Rewrite drop statements so that a local sender does not notice the drop.
 
-    A drop in the output hook is reported to the sender as EPERM, and TCP does not treat it as a loss. Locally sent
-    packets are therefore rerouted to loopback and dropped when they arrive there.
+    The kernel reports a drop in the output hook to the sender as EPERM, so TCP does not treat the packet as lost in
+    transit. The new statements instead mark the packet and reroute it to loopback (the chain `away`). It is dropped
+    when it arrives there (the chain `swallow`).
     """
     reroute_rules = [f"{family} daddr set {address} accept" for family, _, address in _FAMILIES]
     reroute_chain = builder.add_chain("away", reroute_rules, shared=True)
@@ -280,7 +296,11 @@ def _silent_drop_statements(builder: NftScriptBuilder, statements: Sequence[str]
 
 
 def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence[str]) -> str:
-    """Return the end of a matching rule: the statement if there is only one, or else a `goto` to a chain of all."""
+    """Return the statement that follows a rule's conditions and applies the action.
+
+    A single statement is used directly. Several statements are put into a new chain called `name`, and the result is a
+    `goto` to that chain.
+    """
     qualified = [
         statement.replace("counter name ", f"counter name {builder.qualified_name('')}") for statement in statements
     ]
@@ -288,7 +308,10 @@ def _action_statement(builder: NftScriptBuilder, name: str, statements: Sequence
 
 
 def _matching_rules(builder: NftScriptBuilder, packet_match: PacketMatch, direction: str, statement: str) -> list[str]:
-    """Return the rules for one direction: one per address family of the hosts, or one if any host matches."""
+    """Return the rules that apply `statement` to the matching packets in one direction.
+
+    If the match is restricted to certain hosts, there is one rule per address family. Otherwise there is a single rule.
+    """
     is_outgoing = direction == OUTGOING
     conditions = [f"meta nfproto @{builder.qualified_name('live')}"]
     interface_field = "oifname" if is_outgoing else "iifname"
@@ -344,7 +367,7 @@ def _ports_expression(builder: NftScriptBuilder, name: str, ports: Ports) -> str
 
 
 def merge_port_ranges(ports: Ports) -> Ports:
-    """Sort port ranges and merge those that overlap or touch, as nftables sets require."""
+    """Sort port ranges and merge those that overlap or are adjacent, as nftables sets require."""
     ranges: list[tuple[int, int]] = []
     for first, last in sorted(ports):
         if ranges and first <= ranges[-1][1] + 1:

@@ -1,9 +1,12 @@
-"""The safety check that keeps a network fault from cutting raftchaos off from its cluster. It performs no I/O.
+"""The safety check that keeps a network fault from cutting raftchaos off from its cluster.
 
-A *peer* is the raftchaos daemon on a node. A rule is refused if it names neither a host nor a port, if it matches all
-loopback traffic, or if it matches traffic between the peers of the cluster: connections from this peer to another
-peer's address, or from another peer to one of this peer's ports. An experiment can turn the check off with
-`safety.disarm: [selfHarm]`.
+A *peer* is one raftchaos daemon of the cluster. A fault is refused in any of these cases:
+
+- It is restricted neither by host nor by port.
+- It matches loopback traffic on all ports.
+- It matches connections between this peer and another peer, in either direction.
+
+An experiment can turn the check off with `safety.disarm: [selfHarm]`. The module performs no I/O.
 """
 
 from __future__ import annotations
@@ -21,7 +24,10 @@ _LOOPBACK: Final = (ipaddress.ip_network("127.0.0.0/8"), ipaddress.ip_network(":
 _LOOPBACK_HOSTS: Final = (ipaddress.ip_network("127.0.0.1/32"), ipaddress.ip_network("::1/128"))
 SELF_ISOLATION_HINT: Final = f"choose other hosts or ports, or {DISARM_HINT}"
 _MAX_EPHEMERAL_FRACTION: Final = 0.1
-"""The fraction of the ephemeral ports that a rule may match while still leaving enough for the cluster."""
+"""The largest fraction of the ephemeral ports that a fault may match.
+
+Peers connect to each other from ephemeral ports, so enough of these ports must remain unaffected.
+"""
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
@@ -29,7 +35,7 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 def split_cluster_addresses(addresses: Iterable[str]) -> tuple[list[tuple[Address, int]], list[tuple[str, int]]]:
     """Split the cluster's HOST:PORT addresses into those with an IP address and those with a host name.
 
-    The first list also contains each of the cluster's ports on the loopback addresses.
+    For each port that occurs in `addresses`, the first list also contains 127.0.0.1 and ::1 with that port.
     """
     ip_endpoints: list[tuple[Address, int]] = []
     named_endpoints: list[tuple[str, int]] = []
@@ -47,12 +53,12 @@ def split_cluster_addresses(addresses: Iterable[str]) -> tuple[list[tuple[Addres
 def check_packet_match(
     packet_match: PacketMatch, *, own: bool, cluster: Sequence[tuple[Address, int]], ephemeral: tuple[int, int]
 ) -> None:
-    """Raise `Refused`, with the reason, if a fault must not affect the matched packets.
+    """Raise `Refused` if a fault on the packets that `packet_match` selects could isolate this peer.
 
     Args:
-        own: Whether the rules go into the peer's own network namespace.
+        own: Whether the fault applies to this peer's own network namespace.
         cluster: The addresses and ports of all peers, with host names resolved.
-        ephemeral: The first and last source port of outgoing connections.
+        ephemeral: The lowest and highest ephemeral port. Outgoing connections take their source port from this range.
     """
     if packet_match.is_unrestricted:
         raise Refused(
@@ -72,7 +78,7 @@ def check_packet_match(
 
 
 def check_peer_names(unresolvable: Iterable[str]) -> None:
-    """Raise `Refused` if there are names of peers that the fault would make unresolvable."""
+    """Raise `Refused` unless `unresolvable` is empty. It holds the peers' host names that a DNS fault would block."""
     if names := sorted(unresolvable):
         raise Refused(
             f"the fault would cut this peer off from its own cluster: the peer needs DNS to resolve {', '.join(names)}",
@@ -92,9 +98,11 @@ def _matches_loopback(packet_match: PacketMatch) -> bool:
 def _matches_peer_traffic(
     packet_match: PacketMatch, address: Address, port: int, cluster_ports: Iterable[int], ephemeral: tuple[int, int]
 ) -> bool:
+    """Return whether the fault matches connections between this peer and the peer at `address` and `port`."""
     if packet_match.protocol in ("udp", "icmp") or not _matches_address(packet_match, address):
         return False
-    # An outbound connection leads from an ephemeral port to the other peer's port. An inbound one is the reverse.
+    # An outbound connection goes from a local ephemeral port to the other peer's port. An inbound connection goes from
+    # a remote ephemeral port to one of the cluster's ports on this machine. `packet_match.ports` are remote ports.
     matches_peer_port = _matches_port(packet_match.ports, port)
     matches_outbound = matches_peer_port and _matches_many_ephemeral_ports(packet_match.local_ports, ephemeral)
     matches_own_port = any(_matches_port(packet_match.local_ports, cluster_port) for cluster_port in cluster_ports)
@@ -103,7 +111,10 @@ def _matches_peer_traffic(
 
 
 def _matches_address(packet_match: PacketMatch, address: Address) -> bool:
-    """Return whether packets to an address can match. Any interface but `lo` may lead to any remote address."""
+    """Return whether the fault can match packets to an address.
+
+    Routes are not consulted: every interface except `lo` is assumed to reach every non-loopback address.
+    """
     if packet_match.hosts is not None and not any(
         network.version == address.version and address in network for network in packet_match.hosts
     ):
@@ -118,7 +129,10 @@ def _matches_port(ports: Ports, port: int) -> bool:
 
 
 def _matches_many_ephemeral_ports(ports: Ports, ephemeral: tuple[int, int]) -> bool:
-    """Return whether `ports` covers more than the tolerated fraction of the ephemeral range."""
+    """Return whether `ports` covers more than `_MAX_EPHEMERAL_FRACTION` of the ephemeral range.
+
+    An empty `ports` matches all ports.
+    """
     if not ports:
         return True
     low, high = ephemeral

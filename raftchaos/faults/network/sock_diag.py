@@ -1,7 +1,8 @@
 """List and close the TCP connections of a network namespace through sock_diag(7), as `ss --kill` does.
 
-The functions block, work in the namespace of the calling thread, and raise `CommandError` with the kernel's error. The
-reaper, a watchdog process that reverts faults, imports this module, so the module may use only the standard library.
+All functions are blocking and use the network namespace of the calling thread. They raise `CommandError` if a request
+cannot be completed. The reaper, a watchdog process that reverts faults, imports this module, so the module must not use
+third-party libraries.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftchaos.faults.network.netlink import parse_attributes, parse_messages
 from raftchaos.faults.network.netns import COMMAND_TIMEOUT_SECONDS, CommandError
 
 PROXY_SOCKET_MARK: Final = 0x72616670
-"""The socket mark of the proxy that handles a pod's outgoing connections."""
+"""The mark (SO_MARK) on the sockets of the raftchaos proxy that intercepts a pod's outgoing connections."""
 
 # From linux/netlink.h and linux/sock_diag.h.
 _NETLINK_SOCK_DIAG: Final = 4
@@ -28,6 +29,7 @@ _NLM_F_DUMP = 0x300
 _NLMSG_ERROR = 2
 _NLMSG_DONE = 3
 _MAX_DATAGRAM_BYTES: Final = 64 * 1024
+# The bit mask that selects the state TCP_ESTABLISHED.
 _ESTABLISHED: Final = 1 << 1
 # Attribute types from linux/inet_diag.h.
 _INET_DIAG_INFO = 2
@@ -38,7 +40,7 @@ _TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was
 
 
 class Endpoint(NamedTuple):
-    """One end of a TCP connection."""
+    """The address and port of one end of a TCP connection."""
 
     address: IPv4Address | IPv6Address
     port: int
@@ -53,7 +55,11 @@ class TcpSocket(NamedTuple):
     remote: Endpoint
     is_proxy_socket: bool
     idle_seconds: float
-    """The time since the last response arrived, or a negative number if a request seems to be in progress."""
+    """The seconds since data was last received, or a negative number if a request seems to be in progress.
+
+    A request seems to be in progress if data is unread or unacknowledged, or if the socket has sent data since it last
+    received any.
+    """
 
 
 def list_established() -> list[TcpSocket]:
@@ -80,7 +86,7 @@ def list_established() -> list[TcpSocket]:
 
 
 def list_proxied(port: int) -> list[TcpSocket]:
-    """Return the client sockets of the connections to `port` that were redirected to a proxy."""
+    """Return the client sockets that connected to the remote port `port` but were redirected to the proxy."""
     connections = list_established()
     proxy_clients = {connection.remote for connection in connections if connection.is_proxy_socket}
     return [
@@ -89,9 +95,9 @@ def list_proxied(port: int) -> list[TcpSocket]:
 
 
 def close(connections: Iterable[TcpSocket]) -> int:
-    """Reset the connections, so that their owners get ECONNABORTED, and return how many were reset.
+    """Reset the connections, and return how many were reset. The processes that own them get ECONNABORTED.
 
-    Connections that are already gone do not count. The result is 0 if the kernel lacks CONFIG_INET_DIAG_DESTROY.
+    Connections that are already gone are not counted. The result is 0 if the kernel lacks CONFIG_INET_DIAG_DESTROY.
     """
     reset_count = 0
     for connection in connections:

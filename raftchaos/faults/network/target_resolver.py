@@ -63,10 +63,10 @@ def resolve_namespace(selection: Namespace | None) -> NetNamespace:
 
 
 def resolve_namespaces(selection: Namespace | None, target_pods: Sequence[Pod]) -> list[NetNamespace]:
-    """Return the network namespaces of the pods or, without pods, the selected namespace.
+    """Return the network namespaces of `target_pods`. If there are no pods, return the namespace for `selection`.
 
-    Raises the errors of `resolve_namespace`. A pod that shares its node's network is refused, because the fault would
-    affect the whole node.
+    Raises the same errors as `resolve_namespace`. A pod that shares its node's network is refused, because the fault
+    would affect the whole node.
     """
     return [_resolve_pod_namespace(pod) for pod in target_pods] if target_pods else [resolve_namespace(selection)]
 
@@ -74,7 +74,7 @@ def resolve_namespaces(selection: Namespace | None, target_pods: Sequence[Pod]) 
 def _resolve_pod_namespace(pod: Pod) -> NetNamespace:
     namespace = resolve_namespace(Namespace(pid=oldest_pid(pods.pod_pids(pod))))
     uses_host_network = namespace.is_own
-    with contextlib.suppress(Refused):  # The peer may lack the permission to inspect process 1.
+    with contextlib.suppress(Refused):  # The peer may lack permission to inspect the init process.
         uses_host_network = uses_host_network or namespace.inode == resolve_namespace(Namespace(pid=1)).inode
     if uses_host_network:
         raise Refused(
@@ -108,7 +108,7 @@ def check_interface(namespace: NetNamespace, name: str) -> None:
 
 
 def is_veth(namespace: NetNamespace, interface: str) -> bool:
-    """Return whether an interface is one end of a veth pair, such as those that lead to pods and containers."""
+    """Return whether an interface is one end of a veth pair, the virtual link that connects a pod or container."""
     return any(
         link.get("linkinfo", {}).get("info_kind") == "veth"
         for link in _run_ip(namespace, "-d", "link", "show", interface)
@@ -116,12 +116,12 @@ def is_veth(namespace: NetNamespace, interface: str) -> bool:
 
 
 def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list[str]:
-    """Return the interfaces on the routes to the hosts.
+    """Return the interfaces through which packets to `hosts` leave the namespace.
 
-    Without hosts, or with a network that covers all addresses, the default routes are used.
+    If `hosts` is empty or includes a network that covers all addresses, the default routes are used.
 
     Raises:
-        UsageError: There is no such route.
+        UsageError: No route was found.
         Refused: The routes cannot be read.
     """
     if hosts and all(host.prefixlen > 0 for host in hosts):
@@ -142,7 +142,11 @@ def egress_interfaces(namespace: NetNamespace, hosts: Sequence[Network]) -> list
 
 
 def _routes_to(namespace: NetNamespace, host: Network) -> list[dict[str, Any]]:
-    """Return the route that the kernel would choose for a host. For a network, add the routes to its subnets."""
+    """Return the routes to `host`, which is a single address or a network.
+
+    The result includes the route that the kernel would choose for the first host address. For a network, it also
+    includes the routes to all of its subnets.
+    """
     routes = (
         _run_ip(namespace, f"-{host.version}", "route", "show", "root", str(host)) if host.num_addresses > 1 else []
     )
@@ -154,7 +158,7 @@ def _routes_to(namespace: NetNamespace, host: Network) -> list[dict[str, Any]]:
 
 
 def ephemeral_ports() -> tuple[int, int]:
-    """Return the first and last source port of outgoing connections."""
+    """Return the lowest and highest ephemeral port. Outgoing connections take their source port from this range."""
     first, last = _EPHEMERAL_RANGE_FILE.read_text().split()
     return int(first), int(last)
 
@@ -178,12 +182,15 @@ def target_name(
 
 
 def interface_target(namespace: NetNamespace, interface: str) -> str:
-    """Return the target name `interface:<name>`, with the namespace, if any, before the interface."""
+    """Return the target name `interface:<name>`, or `interface:<namespace>,<name>` outside the peer's namespace."""
     return f"interface:{','.join([*namespace_labels(namespace), interface])}"
 
 
 def namespace_labels(namespace: NetNamespace) -> list[str]:
-    """Return the namespace's part of a target name: its pod or inode, or nothing for the peer's own."""
+    """Return the labels that identify a namespace in a target name.
+
+    The result is one label with the pod's name or the namespace's inode. It is empty for the peer's own namespace.
+    """
     if namespace.is_own:
         return []
     return [f"pod={namespace.pod}" if namespace.pod else f"netns={namespace.inode}"]

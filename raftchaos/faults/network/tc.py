@@ -1,18 +1,20 @@
-"""Manage the queueing discipline (qdisc) that limits and delays packets, with `tc`.
+"""Use `tc` to manage the queueing discipline (qdisc) that limits and delays packets.
 
-Each *peer* (raftchaos daemon) installs its own qdisc. The root is an htb qdisc that passes packets unchanged by
-default. The nftables rules of an active fault select a class by setting a packet's priority. With H as the peer's
-handle, the hierarchy is:
+Each *peer* (raftchaos daemon) installs its own root qdisc, of type htb, which passes packets unchanged by default. The
+nftables rules of an active fault assign a packet to one of the qdisc's classes by setting the packet's priority. If H
+is the handle of the peer's qdisc, the hierarchy is:
 
-    H:            root
-      H:1         the link: the rate limit, or unlimited if only a delay is active
-        H:10      limited: a short queue
-        H:30      limited and delayed: netem
-      H:20        delayed: netem
+    H:            the root qdisc
+      H:1         the link class: enforces the rate limit, or is unlimited if only a delay is active
+        H:10      limited packets: a short queue
+        H:30      limited and delayed packets: netem
+      H:20        delayed packets: netem
 
-The two parts, limit and delay, can be added and removed independently. A root qdisc that the host has configured is
-never changed. The functions block. The reaper, a watchdog process that reverts faults, imports this module, so the
-module must stay small and use only the standard library.
+The qdisc has two *parts*, the limit and the delay, which can be added and removed independently. A root qdisc that this
+peer did not install is never changed, except that the kernel's default qdisc is replaced.
+
+All functions are blocking. The reaper, a watchdog process that reverts faults, imports this module. The module must
+therefore stay small and use no third-party libraries.
 """
 
 from __future__ import annotations
@@ -37,20 +39,27 @@ DELAYED_CLASS: Final = "20"
 COMBINED_CLASS: Final = "30"
 _LINK_CLASS: Final = "1"
 _GUARANTEED_RATE: Final = "1000bps"
-"""The rate that a child class is guaranteed. It is negligible, so the class borrows from the link's rate."""
+"""The guaranteed rate of a child of the link class.
+
+It is negligible, so the child borrows nearly all of its bandwidth from the link class, where the limit applies.
+"""
 _UNLIMITED_RATE: Final = "rate 12500000000bps"
 """A rate of 100 Gbit/s. In `tc`, "bps" means bytes per second."""
 _UNLIMITED_CEIL: Final = "ceil 12500000000bps cburst 10mb quantum 65536"
 """A ceiling of 100 Gbit/s."""
 _QUEUE_SECONDS: Final = 0.2
-"""The length of a limited class's queue, as the time that it takes to drain."""
+"""The size of the limited class's queue, expressed as the time that a full queue takes to drain."""
 _MIN_QUEUE_PACKETS: Final = 10
-"""The minimum length of that queue, in packets of the largest size."""
+"""The minimum size of the limited class's queue, in packets of the largest size."""
 _MAX_GSO_BYTES: Final = 65_536
-"""The largest unsegmented packet that the kernel passes to a qdisc."""
+"""The size of the largest packet that the kernel passes to a qdisc before segmenting it (GSO)."""
 _SEGMENTING_RATE: Final = "rate 125000000bps"
-"""The rate of the tbf qdisc that only splits large packets: 1 Gbit/s, far above any limit that needs it."""
+"""The rate of the tbf qdisc whose only purpose is to split large packets.
+
+Splitting is needed only for low rate limits, so this rate of 1 Gbit/s is never reached.
+"""
 _BURST_SECONDS: Final = 0.004
+"""The burst size of the rate limit, expressed as the time that it takes to send at the limited rate."""
 _MIN_BURST_BYTES: Final = 3_000
 _NETEM_QUEUE_PACKETS: Final = 100_000
 _FIFO_QUEUE_PACKETS: Final = 100
@@ -75,13 +84,17 @@ def handle_of(owner: str) -> str:
 
 
 def class_transitions(handle: str, part: str) -> list[tuple[str, str]]:
-    """Return how a part's rules reclassify packets, as pairs of current class ("" for any) and new class."""
+    """Return how the nftables rules of `part` (`LIMIT` or `DELAY`) reclassify packets.
+
+    Each pair holds a packet's current class ("" for any) and its new class. A packet that the other part has already
+    classified moves to the combined class.
+    """
     own_class, other_class = (LIMITED_CLASS, DELAYED_CLASS) if part == LIMIT else (DELAYED_CLASS, LIMITED_CLASS)
     return [(handle + other_class, handle + COMBINED_CLASS), ("", handle + own_class)]
 
 
 def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[str] | None:
-    """Return the peer's leaf classes on an interface, or None if its qdisc is not installed.
+    """Return the IDs of the leaf classes of the peer's qdisc, or None if the interface does not have that qdisc.
 
     Raises `ForeignQdiscError`, `NamespaceGoneError` or `CommandError`.
     """
@@ -92,7 +105,7 @@ def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[st
         if qdisc.get("root") and qdisc["handle"] == handle and qdisc["kind"] == "htb":
             is_installed = True
         elif parent.startswith(handle):
-            classes.add(parent.removeprefix(handle))  # Each leaf class has its own qdisc.
+            classes.add(parent.removeprefix(handle))  # Each leaf class is the parent of one qdisc.
         elif qdisc["handle"] not in _KERNEL_HANDLES:
             attachment = "root" if qdisc.get("root") else f"parent {parent}"
             raise ForeignQdiscError(f"{qdisc['kind']} {qdisc['handle']} {attachment}")
@@ -102,7 +115,7 @@ def read_classes(namespace: NetNamespace, interface: str, handle: str) -> set[st
 def add_limit(
     namespace: NetNamespace, interface: str, handle: str, bytes_per_second: int, fds: Sequence[int] = ()
 ) -> None:
-    """Add the rate limit. `tc` inherits `fds`. Raises the same errors as `read_classes`."""
+    """Add the rate limit. `tc` inherits the file descriptors `fds`. Raises the same errors as `read_classes`."""
     with _qdisc_lock:
         _add_limit(namespace, interface, handle, bytes_per_second, fds)
 
@@ -113,8 +126,8 @@ def _add_limit(namespace: NetNamespace, interface: str, handle: str, bytes_per_s
     burst = str(max(_MIN_BURST_BYTES, int(bytes_per_second * _BURST_SECONDS)))
     mtu = netns.call_in(namespace, lambda: _mtu(interface))
     queue_bytes = max(int(bytes_per_second * _QUEUE_SECONDS), _MIN_QUEUE_PACKETS * mtu)
-    # A short queue would drop an unsegmented packet of up to 64 KiB as a whole. tbf splits such packets, and its own
-    # rate is too high to matter.
+    # A short queue would drop an entire unsegmented packet of up to 64 KiB. In that case the queue is a tbf qdisc,
+    # which splits such packets. The rate of the tbf is too high to limit anything.
     queue = "bfifo" if queue_bytes >= _MIN_QUEUE_PACKETS * _MAX_GSO_BYTES else f"tbf {_SEGMENTING_RATE} burst {2 * mtu}"
     link_options = f"rate {rate} ceil {rate} burst {burst} cburst {burst} quantum 1514"
     child_options = f"rate {_GUARANTEED_RATE} ceil {rate} cburst {burst} quantum 1514"
@@ -131,16 +144,20 @@ def _add_limit(namespace: NetNamespace, interface: str, handle: str, bytes_per_s
 def add_delay(
     namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int] = ()
 ) -> None:
-    """Add the delay, with `netem` as netem's arguments. `tc` inherits `fds`. Raises as `read_classes` does."""
+    """Add the delay. `netem` holds the arguments for tc-netem(8), and `tc` inherits the file descriptors `fds`.
+
+    Raises the same errors as `read_classes`.
+    """
     with _qdisc_lock:
         _add_delay(namespace, interface, handle, netem, fds)
 
 
 def _add_delay(namespace: NetNamespace, interface: str, handle: str, netem: Sequence[str], fds: Sequence[int]) -> None:
     classes = read_classes(namespace, interface, handle)
-    leaf = f"netem {' '.join(netem)} limit {_NETEM_QUEUE_PACKETS}"
-    # The kernel does not accept a second netem next to one that duplicates packets.
-    combined_leaf = f"pfifo limit {_FIFO_QUEUE_PACKETS}" if "duplicate" in netem else leaf
+    netem_qdisc = f"netem {' '.join(netem)} limit {_NETEM_QUEUE_PACKETS}"
+    # If a netem qdisc duplicates packets, the kernel rejects a second netem in the same hierarchy. The combined class
+    # then gets a plain queue.
+    combined_qdisc = f"pfifo limit {_FIFO_QUEUE_PACKETS}" if "duplicate" in netem else netem_qdisc
     link_commands = []
     if LIMITED_CLASS not in (classes or ()):
         link_options = f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"
@@ -150,24 +167,28 @@ def _add_delay(namespace: NetNamespace, interface: str, handle: str, netem: Sequ
         *_root_commands(interface, handle, classes),
         *link_commands,
         _class_command(interface, handle, "", DELAYED_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"),
-        _leaf_command(interface, handle, DELAYED_CLASS, leaf),
+        _leaf_command(interface, handle, DELAYED_CLASS, netem_qdisc),
         _class_command(
             interface, handle, _LINK_CLASS, COMBINED_CLASS, f"rate {_GUARANTEED_RATE} burst 1600 {_UNLIMITED_CEIL}"
         ),
-        _leaf_command(interface, handle, COMBINED_CLASS, combined_leaf),
+        _leaf_command(interface, handle, COMBINED_CLASS, combined_qdisc),
         fds=fds,
     )
 
 
 def count_overlimits(namespace: NetNamespace, interface: str, handle: str) -> int:
     """Return how often the limit has delayed packets. Raises `NamespaceGoneError` or `CommandError`."""
-    text = netns.run(namespace, ["tc", "-s", "class", "show", "dev", interface])  # `tc` has no JSON for this.
+    # The text output is parsed, because `tc` cannot print these statistics as JSON.
+    text = netns.run(namespace, ["tc", "-s", "class", "show", "dev", interface])
     matches = re.findall(rf"^class htb {handle}(\w+) [^\n]*\n[^\n]*overlimits (\d+)", text, re.MULTILINE)
     return sum(int(count) for name, count in matches if name in (LIMITED_CLASS, COMBINED_CLASS))
 
 
 def interface_name(namespace: NetNamespace, index: int) -> str | None:
-    """Return the current name of an interface, or None. Raises `NamespaceGoneError` or `CommandError`."""
+    """Return the current name of the interface with this index, or None if there is no such interface.
+
+    Raises `NamespaceGoneError` or `CommandError`.
+    """
     return dict(netns.call_in(namespace, socket.if_nameindex)).get(index)
 
 
@@ -188,8 +209,10 @@ def _remove_part(namespace: NetNamespace, interface: str, handle: str, part: str
     if other_part_class not in classes:
         _run_tc(namespace, f"qdisc del dev {interface} root handle {handle}")
     elif part == LIMIT and LIMITED_CLASS in classes:
-        link = _class_command(interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}")
-        _run_tc(namespace, link, _delete_class_command(interface, handle, LIMITED_CLASS))
+        unlimit_link_command = _class_command(
+            interface, handle, "", _LINK_CLASS, f"{_UNLIMITED_RATE} burst 10mb {_UNLIMITED_CEIL}"
+        )
+        _run_tc(namespace, unlimit_link_command, _delete_class_command(interface, handle, LIMITED_CLASS))
     elif part == DELAY:
         _run_tc(
             namespace,

@@ -1,7 +1,10 @@
 """The base class of the faults that need a queueing discipline (qdisc) in addition to nftables rules.
 
-The rules assign the matched packets to a class of a qdisc that raftchaos installs, which limits or delays them. An
-*injection* is one fault on one interface. Its *undo steps* are plain data that tell another process how to revert it.
+Such a fault installs a qdisc whose traffic classes limit or delay packets. Its nftables rules assign the matched
+packets to those classes.
+
+An *injection* is one fault on one interface. Its *undo steps* are plain data that tell another process how to revert
+the injection.
 """
 
 from __future__ import annotations
@@ -28,11 +31,12 @@ P = TypeVar("P", bound=NetworkParameters)
 class TcFault(NftFault[P], Generic[P]):
     """A fault that shapes traffic on network interfaces.
 
-    A target is `interface:<name>`: either the configured interface, or each interface that routes to the remote hosts.
+    Its targets have the form `interface:<name>`. If the parameters specify an interface, that is the only target.
+    Otherwise, every interface on a route to the remote hosts is a target.
     """
 
     qdisc_part: str
-    """The part of the qdisc that the fault owns: `LIMIT` or `DELAY`."""
+    """The feature that this fault adds to the qdisc: `tc.LIMIT` or `tc.DELAY`."""
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
         super().__init__(catalogue, parameters, host)
@@ -53,7 +57,7 @@ class TcFault(NftFault[P], Generic[P]):
     def locate_targets(
         self, parameters: P, namespace: NetNamespace, allows_self_harm: bool, networks: Sequence[Network]
     ) -> dict[str, TargetLocation]:
-        """Return one target per interface. Raises `Refused` if the host has configured its own qdisc there."""
+        """Return one target per interface. Raises `Refused` if the fault would have to replace a custom qdisc."""
         if parameters.interface is not None:
             target_resolver.check_interface(namespace, parameters.interface)
         interfaces = (
@@ -76,7 +80,7 @@ class TcFault(NftFault[P], Generic[P]):
         }
 
     def build_undo_steps(self, injection: NetworkInjection) -> list[UndoStep]:
-        """Return the undo steps. They run in reverse, so the rules are deleted before the qdisc that they feed."""
+        """Return the undo steps. They run in reverse order, so the nftables rules are deleted before the qdisc."""
         namespace = injection.location.namespace
         qdisc_step = {
             "do": "network.queue",
@@ -119,17 +123,19 @@ class TcFault(NftFault[P], Generic[P]):
         ]:
             effect_before = injection.effect
             has_qdisc = await run_blocking(self._has_qdisc, injection.location)
-            # A new effect object means that the fault was reverted and injected again during the check.
+            # Each `inject` call replaces the dictionary `injection.effect`. If that happened during the check, the
+            # fault was reverted and injected again, and `has_qdisc` is out of date.
             if not has_qdisc and injection.effect is effect_before:
                 injection.lost_reason = "its queueing discipline was deleted"
         return await super().ended_early()
 
     def _has_qdisc(self, location: TargetLocation) -> bool:
+        """Return whether the qdisc is still installed. If the interface is missing or unreadable, assume that it is."""
         try:
             return tc.read_classes(location.namespace, location.interface, self._handle) is not None
         except ForeignQdiscError:
             return False
-        except (CommandError, NamespaceGoneError):  # A missing or unreadable interface is not reported.
+        except (CommandError, NamespaceGoneError):
             return True
 
     def _needs_qdisc(self, parameters: P) -> bool:

@@ -1,8 +1,10 @@
-"""The undo steps of the network faults.
+"""The functions that execute the undo steps of the network faults.
 
-An *injection* is one fault on one target, and an *undo step* is a dictionary that says how to revert it. Its *effect*
-is a set of counters that record what it did. The reaper, a watchdog process that executes undo steps, imports this
-module, so the module may use only the standard library.
+An *injection* is one fault on one target, and its *effect* is a dictionary of counters that record what it did. An
+*undo step* is a dictionary that says how to revert an injection.
+
+The reaper, a watchdog process that executes undo steps, imports this module, so the module must not use third-party
+libraries.
 """
 
 from __future__ import annotations
@@ -19,9 +21,10 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 
 
 def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | RevertFailed]:
-    """Delete the rules of several injections, in one batch per table.
+    """Delete the nftables rules of several injections, in one batch per table.
 
-    Each step gives the injection's `name`, its `table`, and the `inode` and `path` of its namespace.
+    Each step contains the injection's `name`, its nftables `table`, and the `inode` and `path` of its network
+    namespace.
 
     Returns:
         For each step, the injection's effect or the error that prevented its deletion. A missing injection counts as
@@ -34,13 +37,13 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
     for (_, table), indexes in by_table.items():
         names = [str(steps[index]["name"]) for index in indexes]
         try:
-            counts, failures = netns.call_in(
+            effects, failures = netns.call_in(
                 namespace_of_step(steps[indexes[0]]), partial(_read_and_delete, table, names)
             )
         except NamespaceGoneError:
             continue
         except CommandError as error:
-            counts = {}
+            effects = {}
             failures = dict.fromkeys(names, str(error))
         for index, name in zip(indexes, names, strict=True):
             if reason := failures.get(name):
@@ -48,15 +51,15 @@ def delete_rules(steps: Sequence[dict[str, Any]]) -> list[dict[str, int] | Rever
                     f"the rules {name} in the nftables table {table} cannot be deleted: {reason}"
                 )
             else:
-                # If a step is repeated, its counts are returned only once.
-                results[index] = counts.pop(name, {})
+                # If several steps name the same injection, only the first one gets its effect.
+                results[index] = effects.pop(name, {})
     return results
 
 
 def _read_and_delete(table: str, names: list[str]) -> tuple[dict[str, dict[str, int]], dict[str, str]]:
-    """Delete injections, and return the effects that could be read and the errors of failed deletions."""
+    """Delete injections. Return the effects that could be read and the deletion errors, both by injection name."""
     counters = {}
-    with contextlib.suppress(CommandError):  # Deleting the rules matters more than their counters.
+    with contextlib.suppress(CommandError):  # Delete the rules even if their counters cannot be read.
         if len(names) == 1:
             counters = {names[0]: nftables.read_counters(table, names[0], ruleset.COUNTERS)}
         else:
@@ -74,12 +77,14 @@ def delete_injection(step: dict[str, Any]) -> dict[str, int]:
 
 
 def end_outbound_redirect(step: dict[str, Any]) -> dict[str, int]:
-    """Delete the rules that redirect a pod's outgoing connections to the step's `port`.
+    """Delete the rules that redirect a pod's outgoing connections to a proxy.
 
-    The redirected connections would hang without the rules, so they are closed first. The copies of the pod's TLS keys
-    in the step's `folder` are deleted too. Raises `RevertFailed`.
+    The step's `port` is the original destination port of those connections. They would hang without the rules, so they
+    are closed first. The step's `folder`, which holds copies of the pod's TLS keys, is deleted too. Raises
+    `RevertFailed`.
     """
-    with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):  # Deleting the rules matters more.
+    # Delete the rules even if the connections cannot be closed.
+    with contextlib.suppress(RevertFailed, CommandError, NamespaceGoneError):
         expire_rules(step)
         netns.call_in(namespace_of_step(step), lambda: sock_diag.close(sock_diag.list_proxied(int(step["port"]))))
     shutil.rmtree(step["folder"], ignore_errors=True)
@@ -96,10 +101,11 @@ def expire_rules(step: dict[str, Any]) -> None:
 
 
 def remove_qdisc(step: dict[str, Any]) -> dict[str, int]:
-    """Remove one `part` (limit or delay) of the qdisc `handle`, and the whole qdisc if no other part remains.
+    """Remove the rate limit or the delay from a queueing discipline (qdisc), or the whole qdisc if neither remains.
 
-    The interface is found by its `index`, because it may have been renamed. A missing interface or qdisc counts as
-    reverted, and a qdisc that raftchaos did not install is left alone.
+    The step's `part` says which of the two to remove, and its `handle` identifies the qdisc. The interface is looked up
+    by the step's `index`, because it may have been renamed. A missing interface or qdisc counts as reverted, and a
+    qdisc that raftchaos did not install is left alone.
     """
     namespace = namespace_of_step(step)
     index = int(step["index"])
@@ -119,8 +125,10 @@ def _remove_qdisc_part(namespace: NetNamespace, index: int, interface: str, step
     try:
         tc.remove_part(namespace, interface, str(step["handle"]), str(step["part"]))
     except CommandError as error:
+        # Ignore a "not found" error, unless the interface has just been renamed. In that case the error is raised, so
+        # that the step is retried with the new name.
         if not error.is_not_found or tc.interface_name(namespace, index) not in (None, interface):
-            raise  # Either `tc` failed, or the interface was just renamed and the next attempt will find it.
+            raise
 
 
 def read_effect(namespace: NetNamespace, table: str, name: str) -> dict[str, int]:

@@ -1,13 +1,13 @@
-"""Faults that third parties provide. See docs/plugins.md for how to write one.
+"""Faults that third parties provide as plug-ins. See docs/plugins.md for how to write a plug-in.
 
-An *executable plug-in* is a directory with the programs `inject` and `revert`, inside the directory that the peer's
-`--plugins` option names. Documents select one through the fault type `custom`.
+An *executable plug-in* is a directory that contains the programs `inject` and `revert`. It must be inside the directory
+given by the `--plugins` option of `raftchaos peer`. An experiment uses such a plug-in through the fault type `custom`.
 
 - `custom` implements that fault type.
-- `executables` defines the programs' environment, and runs `revert` for the main process and for its watchdog, the
-  reaper.
+- `executables` defines the programs' environment variables and runs `revert`. Both the main raftchaos process and its
+  watchdog process, the reaper, use this module.
 
 A *package plug-in* is an installed Python package that registers a fault type of its own.
 
-- `packages` loads these from entry points, and finds the function that executes their undo steps.
+- `packages` loads package plug-ins from entry points, and finds the function that reverts each plug-in's fault.
 """

@@ -1,8 +1,8 @@
 """The `custom` fault, which runs the `inject` and `revert` executables of a plug-in.
 
 An *injection* is one use of the fault, identified by a key and a target. Its *undo step* is plain data that lets the
-reaper (the watchdog process) run `revert` if the peer dies. The counter `touched` says how many things the fault
-affected.
+reaper (a watchdog process) run `revert` if the raftchaos daemon dies. The counter `touched` is the number of items that
+the plug-in reports as affected.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.custom`.
 """
@@ -29,7 +29,11 @@ _MAX_OUTPUT_BYTES = 4096
 
 
 class CustomFault(CatalogueFault[CustomParameters]):
-    """Runs executable plug-ins. The target is `plugin:<name>`, so each is active at most once per node."""
+    """A fault that runs executable plug-ins.
+
+    The target is `plugin:<name>`. A target can have only one such fault at a time, so each plug-in is active at most
+    once per node.
+    """
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, CustomParameters, host)
@@ -37,7 +41,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
         self._counters: dict[tuple[str, str], dict[str, int]] = {}
 
     def unsupported_reason(self) -> str | None:
-        """Require a plug-in directory."""
+        """Return why the fault is unsupported if there is no plug-in directory, or None if there is one."""
         if self._host.plugins is None:
             return "this peer allows no plug-ins (start it with --plugins DIR)"
         return None if self._host.plugins.is_dir() else f"there is no folder {self._host.plugins} (see --plugins)"
@@ -62,7 +66,11 @@ class CustomFault(CatalogueFault[CustomParameters]):
         return (TARGET_PREFIX + name,)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that runs the `revert` executable. The caller fills in its empty `parameters`."""
+        """Return the step that runs the `revert` executable.
+
+        The caller fills in the step's `parameters`. The step's `token` is passed to `inject` in an environment
+        variable, so that the processes that `inject` leaves running can be found later.
+        """
         folder = str(self._plugin_directory(target.removeprefix(TARGET_PREFIX)))
         token = process_tree.make_token(self._host.owner_id, key, target)
         step = {"do": "plugins.revert", "folder": folder, "key": key, "target": target, "token": token}
@@ -92,7 +100,7 @@ class CustomFault(CatalogueFault[CustomParameters]):
             raise InjectionFailed(f"{path} ended with exit code {process.returncode}: {last_line}")
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Run the `revert` executable in the same way as the reaper."""
+        """Run the `revert` executable as the reaper would, and return the counters that it reports."""
         step = self._undo_steps.get((key, target))
         if step is None:
             return {"touched": 0}
@@ -100,7 +108,10 @@ class CustomFault(CatalogueFault[CustomParameters]):
         return dict(self._counters[key, target])
 
     def _run_revert(self, injection_id: tuple[str, str], step: UndoStep) -> None:
-        """Revert and store the counters in the same thread, so that canceling the caller does not lose them."""
+        """Run `revert` and store its counters.
+
+        The worker thread stores them instead of returning them, so they are not lost if the awaiting task is canceled.
+        """
         counters.add(self._counters[injection_id], executables.revert(step))
 
     async def forget(self, key: str, target: str) -> None:

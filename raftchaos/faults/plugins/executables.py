@@ -1,12 +1,13 @@
-"""Runs the `inject` and `revert` executables of a `custom` fault.
+"""Support for running the `inject` and `revert` executables of a `custom` fault.
 
-Both receive the environment variables RAFTCHAOS_KEY (identifies the injection), RAFTCHAOS_TARGET and
+Both executables receive the environment variables RAFTCHAOS_KEY (an ID of this use of the fault), RAFTCHAOS_TARGET and
 RAFTCHAOS_ARGUMENTS (JSON). `inject` also receives RAFTCHAOS_SEED and RAFTCHAOS_LEASE_END (the fault's current deadline,
 in seconds of CLOCK_BOOTTIME). Exit code 0 means success. The last line that `revert` prints may be a JSON object of
-effect counters, including `touched`, the number of things that the fault affected.
+counters. The counter `touched` is the number of items that the fault affected.
 
-A `step` is the undo step that the fault wrote to the undo journal. The reaper, the watchdog process that executes such
-steps, imports this module, so the module must not use third-party libraries.
+In this module, `step` is an *undo step*: a dictionary that is saved before the fault is injected and says how to revert
+it. The reaper, a watchdog process that executes undo steps, imports this module, so the module must not use third-party
+libraries.
 """
 
 from __future__ import annotations
@@ -26,10 +27,15 @@ from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
-"""How long `revert` may run. With the time to kill leftover processes, this must fit in `Fault.revert_seconds`."""
+"""How long `revert` may run.
+
+This timeout plus `_LEFTOVER_KILL_TIMEOUT_SECONDS` must not exceed `Fault.revert_seconds`, the time allowed for
+reverting the fault.
+"""
 _LEFTOVER_KILL_TIMEOUT_SECONDS: Final = 0.25
+"""How long to wait for the processes that `inject` left running to exit after they are killed."""
 _KILL_WAIT_SECONDS: Final = 0.2
-"""How long to wait for a killed `revert`. If it is blocked in the kernel, it exits later."""
+"""How long to wait for `revert` to exit after it is killed. A process blocked in the kernel may take longer."""
 _MAX_OUTPUT_BYTES: Final = 4096
 EXECUTABLE_NAMES: Final = ("inject", "revert")
 
@@ -59,14 +65,15 @@ def environment(step: Mapping[str, Any], **extra: Any) -> dict[str, str]:
 
 
 def revert(step: dict[str, Any]) -> dict[str, int]:
-    """Kill the processes that `inject` left running, run `revert`, and return its counters.
+    """Kill the processes that `inject` left running, run the `revert` executable, and return its counters.
 
     Processes that `revert` leaves running, such as a restarted service, are not killed.
 
     Raises:
-        RevertFailed: If the step must be retried.
+        RevertFailed: The fault could not be reverted, so the step must be retried.
     """
     path = Path(str(step["folder"])) / "revert"
+    # The processes are found by a token in their environment, in the same way as those of stress faults.
     survivors = process_tree.kill_stressor(str(step["token"]), _LEFTOVER_KILL_TIMEOUT_SECONDS)
     if survivors:
         raise RevertFailed(f"processes of the plug-in {step['target']} did not exit: {', '.join(map(str, survivors))}")
@@ -92,10 +99,10 @@ def parse_counters(output: str) -> dict[str, int]:
 
 
 def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
-    """Run an executable, and return its exit code and the end of its output.
+    """Run an executable, and return its exit code and the last `_MAX_OUTPUT_BYTES` of its output.
 
-    This waits for the process rather than for end-of-file, because a service that it starts may keep the output open.
-    The output is buffered in memory, because the disk may be full.
+    The function waits for the process to exit rather than for end-of-file, because the executable may start a service
+    that keeps the output open. The output is buffered in memory, because the disk may be full.
     """
     with open(os.memfd_create("revert"), "w+b") as output:
         process = spawn.start(

@@ -1,9 +1,11 @@
-"""Loads the faults of installed Python packages from the entry point group `raftchaos.faults`.
+"""Load the faults of installed Python packages from the entry point group `raftchaos.faults`.
 
 An entry point names a module that defines `FAULT` (a `FaultType`) and `make(host)` (which returns a `Fault`). If the
-fault can be reverted, the module also defines `undo(step)`. That function executes an *undo step*, a dictionary whose
-key `do` has the value `plugin:<type>`. The reaper, a small watchdog process, imports the plug-in's module to call
-`undo`, so the module should have few dependencies.
+fault can be reverted, the module also defines `undo(step)`. That function executes an *undo step*, a dictionary that
+says how to revert the fault. The step's key `do` has the value `plugin:<type>`.
+
+The reaper, a small watchdog process, imports the plug-in's module to call `undo`. A plug-in's module should therefore
+have few dependencies.
 """
 
 from __future__ import annotations
@@ -25,7 +27,11 @@ log = logging.getLogger(__name__)
 
 
 def load() -> dict[str, str]:
-    """Register the faults of installed packages, and return the error for each that failed. This is idempotent."""
+    """Register the faults of installed packages. Calling this function again is harmless.
+
+    Returns:
+        The error message for each plug-in that failed to load, by entry point name.
+    """
     from raftchaos.model.faults.catalog import FAULTS
 
     errors: dict[str, str] = {}
@@ -40,7 +46,8 @@ def load() -> dict[str, str]:
         else:
             FAULTS[fault_type.type] = fault_type
             PLUGIN_MODULES[fault_type.type] = entry_point.value
-    # `FAULTS` loads its values lazily. Sorting through `FAULTS.items()` would load all of them.
+    # Sort the catalog by fault type. Use the underlying dictionary, because `FAULTS` loads its values lazily and
+    # `FAULTS.items()` would load all of them.
     FAULTS.data = dict(sorted(FAULTS.data.items()))
     return errors
 
@@ -65,11 +72,13 @@ def _load_fault_type(entry_point: EntryPoint) -> FaultType:
     fault_type.parameters.field_names()  # This raises TypeError if a parameter has no description.
     if fault_type.type in FAULTS and PLUGIN_MODULES.get(fault_type.type) != entry_point.value:
         raise ValueError(f"the type {fault_type.type} is taken by {PLUGIN_MODULES.get(fault_type.type, 'raftchaos')}")
+    # `needs` lists what the fault requires of the machine, such as tools or capabilities.
     unknown_needs = sorted(set(fault_type.needs) - set(REQUIREMENTS))
     if unknown_needs:
         raise ValueError(
             f"unknown requirements in `needs`: {', '.join(unknown_needs)}; available: {', '.join(REQUIREMENTS)}"
         )
+    # A continuous fault stays active until it is reverted, so it must define `undo`.
     required_functions = ("make", "undo") if fault_type.kind == "continuous" else ("make",)
     missing = [name for name in required_functions if not hasattr(module, name)]
     if missing:

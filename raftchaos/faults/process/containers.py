@@ -1,6 +1,6 @@
 """Find the processes of a container by the container ID in their cgroup paths.
 
-A container name is first resolved to an ID through the API of Docker or Podman.
+A container name is first resolved to an ID through the API of a container *engine*, Docker or Podman.
 """
 
 from __future__ import annotations
@@ -24,23 +24,28 @@ _FULL_ID_PATTERN: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 
 
 def container_pids(name: str, candidates: Iterable[ProcessStatus]) -> frozenset[int]:
-    """Return the PIDs of a container, given its name or a prefix of its ID. Raises `NotFound` or `Refused`."""
-    cgroups_by_pid = {
-        proc.pid: paths for proc in candidates if not proc.is_kernel_thread and (paths := read_cgroup_file(proc.pid))
+    """Return the PIDs of the candidates that run in a container. Raises `NotFound` or `Refused`.
+
+    `name` is the container's name or a prefix of its ID.
+    """
+    cgroup_text_by_pid = {
+        proc.pid: cgroup_text
+        for proc in candidates
+        if not proc.is_kernel_thread and (cgroup_text := read_cgroup_file(proc.pid))
     }
     pids: set[int] = set()
     if _ID_PREFIX_PATTERN.fullmatch(name):
         pids = {
             pid
-            for pid, paths in cgroups_by_pid.items()
-            if any(container_id.startswith(name) for container_id in container_ids(paths))
+            for pid, cgroup_text in cgroup_text_by_pid.items()
+            if any(container_id.startswith(name) for container_id in container_ids(cgroup_text))
         }
     if not pids:
         container_id = _running_containers().get(name)
         pids = {
             pid
-            for pid, paths in cgroups_by_pid.items()
-            if container_id is not None and belongs_to_container(paths, container_id)
+            for pid, cgroup_text in cgroup_text_by_pid.items()
+            if container_id is not None and belongs_to_container(cgroup_text, container_id)
         }
     if not pids:
         raise NotFound(f"the container {name} has no process on this node")
@@ -75,7 +80,7 @@ def belongs_to_container(cgroup_text: str, container: str) -> bool:
 
 
 def _running_containers() -> dict[str, str]:
-    """Return the IDs of all engines' running containers by name. Raises `Refused` if no engine answers."""
+    """Map the name of each running container to its ID, for all engines. Raises `Refused` if no engine answers."""
     ids_by_name: dict[str, str] = {}
     errors: list[str] = []
     engine_count = 0
@@ -96,7 +101,7 @@ def _running_containers() -> dict[str, str]:
 
 
 def list_engine_containers(socket_path: str) -> dict[str, str]:
-    """Return the IDs of one engine's running containers by name. Raises `OSError` or `ValueError`."""
+    """Map the name of each running container of one engine to its ID. Raises `OSError` or `ValueError`."""
     endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
     response = fetch(
         endpoint, "GET", "/containers/json", timeout=_ENGINE_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES
@@ -107,7 +112,7 @@ def list_engine_containers(socket_path: str) -> dict[str, str]:
 
 
 def parse_container_list(entries: Sequence[Any]) -> dict[str, str]:
-    """Return the IDs by name from Docker's container list. Raises `ValueError` if the list is malformed."""
+    """Map each name in Docker's container list to the container's ID. Raises `ValueError` for a malformed list."""
     try:
         return {str(name).lstrip("/"): str(entry["Id"]) for entry in entries for name in entry["Names"]}
     except (KeyError, TypeError, AttributeError) as error:

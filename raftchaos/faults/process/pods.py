@@ -34,16 +34,17 @@ def parse_pod_uid(cgroup_text: str) -> str | None:
 
 
 def parse_container_name(mounts: str, uid: str) -> str | None:
-    """Return the container name from the contents of /proc/PID/mountinfo.
+    """Return the name of a process's container, given the contents of /proc/PID/mountinfo and the pod's UID.
 
-    The result is None if the process is in none of the pod's declared containers, as is true of the pause container.
+    The result is None if the container is not declared in the pod's spec. An example is the pause container, which
+    Kubernetes adds to every pod.
     """
     match = re.search(rf"/pods/{re.escape(uid)}/containers/([^/ ]+)/", mounts)
     return match[1] if match else None
 
 
 def pod_pids(pod: Pod) -> frozenset[int]:
-    """Return the PIDs in the pod's selected container. Raises `NotFound` if there are none on this node."""
+    """Return the PIDs of the processes in `pod.container`. Raises `NotFound` if there are none on this node."""
     all_pids = [int(name) for name in os.listdir("/proc") if name.isdigit()]
     pids_in_pod = [pid for pid in all_pids if _pod_of_process(pid) == pod.uid]
     pids = frozenset(pid for pid in pids_in_pod if _container_of_process(pid, pod.uid) == pod.container)
@@ -54,18 +55,19 @@ def pod_pids(pod: Pod) -> frozenset[int]:
 
 
 def runs_on_this_node(pod: Pod) -> bool:
-    """Return whether any process of the pod runs on this node, even if only the pause container."""
+    """Return whether any process of the pod runs on this node. The pause container's process is sufficient."""
     return any(_pod_of_process(int(name)) == pod.uid for name in os.listdir("/proc") if name.isdigit())
 
 
 def volume_host_path(pod: Pod, path: str) -> str:
-    """Return the node's directory behind the volume that a pod has mounted at `path`.
+    """Return the directory on the node that backs the volume mounted at `path` in the pod.
 
-    The directory outlives the pod's processes. Only the root of a volume is accepted, because the container could
-    replace any subdirectory with a symbolic link. Raises `NotFound` if there is no such volume.
+    The directory outlives the pod's processes. `path` must be the volume's mount point and not a subdirectory, because
+    the container could replace a subdirectory with a symbolic link. Raises `NotFound` if there is no such volume.
     """
     pod_mounts = _mount_table(oldest_pid(pod_pids(pod)))
     host_mounts = _mount_table(os.getpid())
+    # In mountinfo, `root` is the directory of the device's file system that appears at `mount_point`.
     for _, _, device, root, mount_point, *_ in pod_mounts:
         for _, _, host_device, host_root, host_mount_point, *_ in host_mounts:
             if mount_point == path and device == host_device and os.path.commonpath((root, host_root)) == host_root:
@@ -81,7 +83,8 @@ def volume_host_path(pod: Pod, path: str) -> str:
 def pods_owning_path(path: str) -> frozenset[str]:
     """Return the UIDs of the pods whose volumes or container file systems contain `path`, a path on the node.
 
-    Mounts are compared by device, because a pod's disk is also mounted under other paths.
+    A pod's disk can be mounted at several paths on the node, so this function also checks every other mount of the
+    device that holds `path`.
     """
     host_mounts = _mount_table(os.getpid())
     # The path is on the mount with the longest matching mount point.
@@ -94,6 +97,7 @@ def pods_owning_path(path: str) -> frozenset[str]:
     for _, _, mount_device, root, mount_point, *_ in host_mounts:
         if mount_device == device and os.path.commonpath((path_on_device, root)) == root:
             uids.update(_POD_DIRECTORY_PATTERN.findall(f"{mount_point}/"))
+    # Add the pods in which a process has this device as its root file system.
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):
         mounts = _mount_table(pid)
         root_devices = (mount_device for _, _, mount_device, _, mount_point, *_ in mounts if mount_point == "/")

@@ -1,7 +1,7 @@
 """The `process_kill` fault, which sends a signal to processes.
 
-An *injection* is one use of the fault on one target, identified by a key. A *selection* matches processes, for example
-by name or port. The counter `touched` says how many processes were affected.
+An *injection* is one use of the fault, identified by a key and a target. A *selection* matches processes, for example
+by name or port. The counter `touched` is the number of affected processes.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.process_kill`.
 """
@@ -27,11 +27,12 @@ from raftchaos.model.faults.host.process_kill import FAULT, ProcessKillParameter
 from raftchaos.model.state.resolved import Pod
 
 PID_TARGET: Final = "process"
-"""The kind of a `process:<pid>` target, which stands for exactly one process."""
+"""The prefix of a `process:<pid>` target, which stands for exactly one process."""
 SELECTION_TARGET: Final = "processes"
-"""The kind of a `processes:<selection>` target, which stands for whatever matches at the moment.
+"""The prefix of a `processes:<selection>` target, which stands for the processes that match at any given time.
 
-It is used when a process is killed repeatedly and returns with a new PID, and when victims are drawn at random.
+Such a target is used in two cases. With the parameter `every`, the signal is sent repeatedly, and a restarted process
+has a new PID each time. With the parameter `count`, that many processes are chosen at random.
 """
 
 
@@ -62,7 +63,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         self._signaled_by_key: dict[str, _SignaledProcesses] = {}
 
     def resolve(self, parameters: ProcessKillParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return one target per process, or a single target if the selection is evaluated anew each time."""
+        """Return one target per process, or a single selection target if the parameter `every` or `count` is set."""
         snapshot = ProcessSnapshot.capture(self._select(parameters, node.pods))
         targets = [selector.make_target_name(PID_TARGET, str(proc.pid)) for proc in snapshot.processes]
         if parameters.every is not None or parameters.count is not None:
@@ -76,7 +77,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         return tuple(sorted(targets))
 
     def dry_run(self, parameters: ProcessKillParameters, target: str) -> str:
-        """Name the processes that would be signaled, since a pattern may match more than intended."""
+        """Describe which processes would be signaled, so that the user can see if the selection matches too many."""
         if target.startswith(f"{PID_TARGET}:"):
             return f"sends {parameters.signal} to {selector.describe_process_target(target)}"
         names = [str(proc) for proc in self._select(parameters, self._resolved[target].pods)]
@@ -84,7 +85,11 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         return f"sends {parameters.signal} to {count_prefix}{join_names(names)}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return no steps, but record the process's start time so that a reused PID is never signaled."""
+        """Return no steps, because a signal cannot be undone.
+
+        This method also records the process's start time, so that `inject` never signals a later process with the same
+        PID.
+        """
         kind, _, pid = target.partition(":")
         proc = read_process(int(pid)) if kind == PID_TARGET else None
         self._start_ticks[key, target] = 0 if proc is None else proc.start_ticks
@@ -97,7 +102,8 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         signal_number = signal.Signals[parameters.signal]
         victims = await asyncio.to_thread(self._choose_victims, key, target, parameters, seed)
         if target.startswith(f"{SELECTION_TARGET}:"):
-            # The selection may now match different processes than when it was authorized.
+            # The selection may now match other processes than when the fault was authorized, so check the permission
+            # for each one.
             for proc in victims:
                 await check_discovered_target(f"{PID_TARGET}:{proc.pid}", parameters)
         deliveries = await asyncio.gather(*(_signal_process(proc, signal_number) for proc in victims))
@@ -111,7 +117,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
             )
 
     async def has_targets_down(self, key: str) -> bool:
-        """Return whether a signaled process has exited or is exiting, and has not been replaced yet."""
+        """Return whether a signaled process has exited or is exiting, and no new process has replaced it yet."""
         if key not in self._signaled_by_key:
             return False
         parameters, (pods, snapshot), affected_pids = self._signaled_by_key[key]
@@ -132,7 +138,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         repetition = self._repetitions[key] = self._repetitions.get(key, 0) + 1
         try:
             candidates = self._select(parameters, self._resolved[target].pods)
-        except NotFound:  # The process is being restarted. The next repetition will find it.
+        except NotFound:  # The process is restarting. The next repetition of the fault will find it.
             return []
         count = len(candidates) if parameters.count is None else min(parameters.count, len(candidates))
         return random.Random(f"{seed}/{repetition}").sample(candidates, count)
@@ -141,7 +147,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         return selector.check_signal_permission(selector.select(parameters, self._host.own_pids(), pods))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Return how many processes received the signal and how many did not. Nothing is reverted."""
+        """Return how many processes received the signal and how many ignored it. Nothing is reverted."""
         count, ignored_count = self._signal_counts.get((key, target), (0, 0))
         effect = {"signalled": count, "touched": count}
         if ignored_count:
@@ -161,7 +167,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
 
 
 async def _signal_process(victim: ProcessStatus, signal_number: int) -> bool | None:
-    """Return True if the signal was delivered, False if it was ignored, and None if the process is gone."""
+    """Send a signal. Return True if it was delivered, False if it was ignored, and None if the process is gone."""
     with ProcessHandle(victim.pid, victim.start_ticks) as handle:
         try:
             return await signals.send_and_confirm(handle, signal_number)

@@ -22,7 +22,7 @@ from raftchaos.faults.process.procfs import ProcessHandle, read_process
 from raftchaos.model.faults.host.process_pause import FAULT, ProcessPauseParameters
 
 _STOP_TIMEOUT_SECONDS: Final = 0.5
-"""The time that a process may take to stop, since its threads first finish their work in the kernel."""
+"""How long to wait for a process to stop. Its threads must first finish any work in the kernel."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
 
 
@@ -45,7 +45,10 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         self._pauses: dict[tuple[str, str], _Pause] = {}
 
     def resolve(self, parameters: ProcessPauseParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return one target per process. An already stopped process is refused, as reverting would resume it."""
+        """Return one target per process.
+
+        Raises `Refused` if something else has already stopped a process, because reverting the fault would resume it.
+        """
         selected = selector.check_signal_permission(selector.select(parameters, self._host.own_pids(), node.pods))
         paused_by_us = {(pause.pid, pause.start_ticks) for pause in self._pauses.values() if pause.stopped_at}
         already_stopped = [
@@ -56,11 +59,14 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def dry_run(self, parameters: ProcessPauseParameters, target: str) -> str:
-        """Name the process that would be stopped, since a pattern may match more than intended."""
+        """Describe the process that would be stopped, so that the user can spot an unintended match."""
         return f"stops {selector.describe_process_target(target)}"
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that resumes the process. It includes the start time, in case the PID is reused."""
+        """Record the injection and return the step that resumes the process.
+
+        The step includes the process's start time, so that a later process with the same PID is not signaled.
+        """
         pid = int(target.partition(":")[2])
         proc = read_process(pid)
         pause = self._pauses[key, target] = _Pause(pid, 0 if proc is None else proc.start_ticks)
@@ -90,7 +96,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
             pause.effect = {"signalled": 1, "touched": 1}
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Resume the process, and return whether it was stopped and for how many milliseconds."""
+        """Resume the process and return the effect, in which `pausedMs` is the length of the pause in milliseconds."""
         pause = self._pauses.get((key, target))
         if pause is None:
             return {"touched": 0}
@@ -101,12 +107,15 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         return effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """Return whether the process was stopped and for how many milliseconds so far."""
+        """Return the effect so far, including the current length of the pause."""
         pause = self._pauses.get((key, target))
         return {"touched": 0} if pause is None else self._current_effect(pause)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose process another program has resumed. Processes that have exited are omitted."""
+        """Return the injections that ended because another program resumed the process.
+
+        An injection is not included if its process has exited.
+        """
         return {
             key_and_target: "the process was resumed by another program"
             for key_and_target, pause in self._pauses.items()
@@ -121,7 +130,7 @@ class ProcessPause(CatalogueFault[ProcessPauseParameters]):
         self._pauses.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return the injections whose process /proc still shows as stopped."""
+        """Return the key and target of each injection whose process is still stopped, according to /proc."""
         active = []
         for (key, target), pause in self._pauses.items():
             proc = read_process(pause.pid)

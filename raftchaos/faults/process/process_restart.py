@@ -1,7 +1,8 @@
 """The `process_restart` fault, which restarts a service through systemd or a plug-in command.
 
-The command's success is not taken as proof: only processes that have exited count as restarted. The counter `touched`
-reports their number. An *injection* is one use of the fault, identified by a key and a target.
+A successful command does not prove that the service was restarted. A process counts as restarted only once it has
+exited, and the counter `touched` is the number of such processes. An *injection* is one use of the fault, identified by
+a key and a target.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.process_restart`.
 """
@@ -31,7 +32,7 @@ from raftchaos.subprocesses.plugin_files import plugin_executable
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 
 _RESTART_WAIT_SECONDS: Final = 1.2
-"""How long to wait for a restart to become visible. Only processes that have exited by then count as restarted."""
+"""How long to wait for the original processes to exit. Only those that have exited by then count as restarted."""
 _POLL_INTERVAL_SECONDS: Final = 0.05
 
 
@@ -56,17 +57,20 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         self._restarts: dict[tuple[str, str], _Restart] = {}
 
     def unsupported_reason(self) -> str | None:
-        """Return why the fault is unsupported, if there is neither systemd nor a plug-in directory."""
+        """Return why the fault is unsupported, or None if systemd or a plug-in directory is available."""
         systemd_problem = capabilities.unsupported_reason(["systemd"])
         if systemd_problem is None or self._host.plugins is not None:
             return None
         return f"{systemd_problem}, and the peer has no plug-in folder for restart commands"
 
     def resolve(self, parameters: ProcessRestartParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the unit or command as the target. It must exist, and must not restart raftchaos itself."""
+        """Return the systemd unit or the command as the target.
+
+        The unit or command must exist, and the processes to restart must not include raftchaos itself.
+        """
         running = self._select(parameters)
         if parameters.unit is not None:
-            if not running:  # systemd would start the unit, even one that powers off the machine.
+            if not running:  # A restart would start a stopped unit, even one that powers off the machine.
                 raise Refused(
                     f"the unit {parameters.unit} is not running, so it cannot be restarted",
                     hint=InspectWith("systemctl list-units --type=service --state=running", "the running units"),
@@ -109,7 +113,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
             raise InjectionFailed(f"the restart ended with exit code {exit_code}", hint="try the command by hand")
 
     def _start_command(self, command: list[str]) -> spawn.Process:
-        """Start the command in its own session, so that the restart completes even if the peer is killed."""
+        """Start the command in its own session, so that the restart completes even if raftchaos is killed."""
         try:
             return spawn.start(
                 ["timeout", "--kill-after=5", f"{_COMMAND_TIMEOUT_SECONDS:g}", *command],
@@ -124,7 +128,8 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
     async def _wait_until(self, restart: _Restart, is_done: Callable[[int | None], bool]) -> int | None:
         """Wait until `is_done` returns true or the command fails, for at most `_RESTART_WAIT_SECONDS`.
 
-        The result, which is also passed to `is_done`, is the command's exit code or None while it is running.
+        `is_done` receives the command's exit code, or None while the command is running. This method returns the latest
+        such value.
         """
         assert restart.command is not None
         loop = asyncio.get_running_loop()
@@ -137,7 +142,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         return restart.command.poll()
 
     async def has_targets_down(self, key: str) -> bool:
-        """Return whether the command is still running or a process has not been replaced yet."""
+        """Return whether the restart command is still running, or an exited process has no replacement yet."""
         restarts = [restart for (restart_key, _), restart in self._restarts.items() if restart_key == key]
         return any([await asyncio.to_thread(self._is_restarting, restart) for restart in restarts])
 
@@ -148,7 +153,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
         return restart.snapshot.is_awaiting_replacement(affected_pids, lambda: self._select(restart.parameters))
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Return how many of the original processes have exited. Nothing is reverted."""
+        """Wait briefly for the original processes to exit, and return how many have exited. Nothing is reverted."""
         restart = self._restarts.get((key, target))
         if restart is None or restart.command is None:
             return {"touched": 0}

@@ -37,11 +37,17 @@ _UNIX_INODE_COLUMN: Final = 6
 _TCP_LISTEN: Final = "0A"
 """The state of a listening socket in /proc/net/tcp (see include/net/tcp_states.h)."""
 _TCP_CLOSE: Final = "07"
-"""The state of an unconnected UDP socket, which accepts packets from any sender."""
+"""The state that /proc/net/udp shows for an unconnected socket, which accepts packets from any sender.
+
+The kernel reuses the TCP state numbers for UDP.
+"""
 _SO_ACCEPTCON: Final = 1 << 16
 """The flag of a listening socket in /proc/net/unix (see include/linux/net.h)."""
 _JAVA_ATTACH_SOCKET: Final = "/.java_pid"
-"""Part of the name of a socket that a JVM opens only when a tool attaches to it, not at startup."""
+"""Part of the path of a JVM's attach socket.
+
+This socket is not reported as a listener, because a JVM opens it only when a tool attaches, not at startup.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +65,12 @@ class ProcessStatus:
     """The command line, which is empty for a kernel thread."""
     is_kernel_thread: bool = False
     parent: int = 0
+    """The PID of the parent process."""
     session: int = 0
-    """The PID of the session leader, which may have exited, or 0 if it is outside this PID namespace."""
+    """The session ID, which is the PID of the session leader.
+
+    The leader may have exited. The ID is 0 if the leader is outside this PID namespace.
+    """
 
     @property
     def is_stopped(self) -> bool:
@@ -99,9 +109,9 @@ def read_process(pid: int) -> ProcessStatus | None:
 
 
 def oldest_pid(pids: Iterable[int]) -> int:
-    """Return the PID that started first, such as a container's init process, or 0 if all are gone.
+    """Return the PID of the process that started first, or 0 if all of the processes are gone.
 
-    This need not be the lowest PID, because PIDs wrap around.
+    In a container, that process is the init process. Its PID need not be the lowest, because PIDs wrap around.
     """
     existing = [proc for pid in pids if (proc := read_process(pid)) is not None]
     return min(existing, key=lambda proc: (proc.start_ticks, proc.pid)).pid if existing else 0
@@ -118,7 +128,10 @@ def iter_processes() -> Iterator[ProcessStatus]:
 
 
 def _scan_process_tree() -> tuple[dict[int, ProcessStatus], dict[int, list[int]]]:
-    """Return all processes except kernel threads by PID, and the PIDs of each process's children."""
+    """Return two dictionaries keyed by PID: each process's status, and the PIDs of its children.
+
+    Kernel threads and exited processes are omitted.
+    """
     by_pid: dict[int, ProcessStatus] = {}
     children: dict[int, list[int]] = {}
     for name in os.listdir("/proc"):
@@ -133,9 +146,10 @@ _shared_process_tree = SharedScan(_scan_process_tree)
 
 
 def find_descendants(pid: int, start: int, session: int) -> list[ProcessStatus]:
-    """Return the descendants of a process, even if it has exited. `start` is its start time in clock ticks.
+    """Return the descendants of a process, even if that process has exited.
 
-    Orphans are found by including every process of the same session that started at `start` or later.
+    `start` is the process's start time in clock ticks, and `session` is its session ID. Orphans no longer have the
+    process as their parent, so the result also includes every process in the session that started at `start` or later.
     """
     by_pid, children = _shared_process_tree()
     roots = [
@@ -172,10 +186,13 @@ def read_command_line(pid: int) -> tuple[str, ...]:
 
 
 class ProcessHandle:
-    """A context manager that holds a pidfd, so that signals reach this process or none at all."""
+    """A context manager that holds a pidfd, so that a signal never reaches a later process with the same PID."""
 
     def __init__(self, pid: int, start: int) -> None:
-        """Open the handle. If the PID now has a different start time, the process counts as gone."""
+        """Open the process that has this PID and the start time `start`, in clock ticks.
+
+        If the PID now belongs to a process with another start time, the handle treats the original process as gone.
+        """
         self.pid = pid
         self._start_ticks = start
         self._fd = -1
@@ -230,10 +247,10 @@ def pids_listening_on_ports(
     """Return the PIDs of the candidates that listen on a TCP port in one of the inclusive ranges.
 
     Args:
-        namespace_pid: A process in the network namespace to search, or 0 for the current process.
+        namespace_pid: The PID of any process in the network namespace to search. 0 means the current process.
 
     Raises:
-        Refused: No listener was found, but some processes could not be inspected.
+        Refused: A socket is listening, but its owner was not found, and some processes could not be inspected.
     """
     reference_pid = namespace_pid or os.getpid()
     sockets = {
@@ -243,12 +260,12 @@ def pids_listening_on_ports(
         return frozenset()
     pids = set()
     unreadable_count = 0
-    network = _network_namespace(reference_pid)
+    namespace = _network_namespace(reference_pid)
     for proc in candidates:
         if proc.is_kernel_thread:
             continue
         try:
-            if _network_namespace(proc.pid) == network and sockets.intersection(_open_files(proc.pid)):
+            if _network_namespace(proc.pid) == namespace and sockets.intersection(_open_files(proc.pid)):
                 pids.add(proc.pid)
         except PermissionError:
             unreadable_count += 1
@@ -264,20 +281,20 @@ def pids_listening_on_ports(
 
 
 def listeners_by_pid(procs: Iterable[ProcessStatus]) -> dict[int, frozenset[str]]:
-    """Describe the listening sockets of each process, such as `tcp 6379`, `udp 53` or `unix`.
+    """Describe the listening sockets of each process, with strings such as `tcp 6379`, `udp 53` or `unix`.
 
-    Details that may change with a restart are omitted: an ephemeral port is just `tcp`, and every Unix socket is
-    `unix`. The set is empty for a process that has exited or that this peer may not inspect.
+    Details that may change with a restart are omitted: a socket on an ephemeral port is just `tcp`, and every Unix
+    socket is `unix`. The set is empty if the process has exited or raftchaos lacks permission to inspect it.
     """
     sockets_by_namespace: dict[str, dict[str, str]] = {}
     by_pid = {}
     for proc in procs:
         listeners: set[str] = set()
         with contextlib.suppress(OSError):
-            network = _network_namespace(proc.pid)
-            if network not in sockets_by_namespace:
-                sockets_by_namespace[network] = _listening_sockets(proc.pid)
-            listeners = {sockets_by_namespace[network].get(file, "") for file in _open_files(proc.pid)} - {""}
+            namespace = _network_namespace(proc.pid)
+            if namespace not in sockets_by_namespace:
+                sockets_by_namespace[namespace] = _listening_sockets(proc.pid)
+            listeners = {sockets_by_namespace[namespace].get(file, "") for file in _open_files(proc.pid)} - {""}
         by_pid[proc.pid] = frozenset(listeners)
     return by_pid
 
@@ -308,8 +325,9 @@ def _local_port(fields: Sequence[str]) -> int:
 
 
 def _read_socket_table(pid: int, table: str) -> Iterator[list[str]]:
-    # The kernel may lack IPv6.
+    # The files tcp6 and udp6 are missing if the kernel lacks IPv6.
     with contextlib.suppress(FileNotFoundError), open(f"/proc/{pid}/net/{table}") as file:
+        # Skip the header line.
         next(file)
         yield from map(str.split, file)
 
