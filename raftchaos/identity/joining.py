@@ -1,7 +1,7 @@
-"""The first step of joining a cluster: fetching the certificate of the cluster's CA.
+"""The first step of joining a cluster: fetching the certificate of the cluster's certificate authority (CA).
 
-The *join token*, the credential of a new peer, contains the CA's fingerprint. This *pins* the CA: no other certificate
-is accepted.
+A new peer receives a *join token* as its credential. The token contains the fingerprint of the CA's certificate, and so
+*pins* the CA: the peer accepts no other CA certificate.
 """
 
 from __future__ import annotations
@@ -18,9 +18,12 @@ HANDSHAKE_TIMEOUT_SECONDS: Final = 5.0
 
 
 async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, now: float) -> bytes:
-    """Return the CA certificate (PEM) with the expected fingerprint from the chain that a server presents.
+    """Connect to a server, and return the CA certificate (PEM) in its chain that has the expected fingerprint.
 
     Nothing but the TLS handshake is sent to the server.
+
+    Args:
+        now: The current Unix time. It is used only to explain a failed handshake.
 
     Raises:
         Refused: The chain has no such certificate.
@@ -53,7 +56,10 @@ async def fetch_pinned_ca(host: str, port: int, expected_fingerprint: str, *, no
 
 
 def _unverified_chain(connection: Any) -> list[bytes]:
-    """Return all certificates that the server sent, as DER. The method for this is private before Python 3.13."""
+    """Return all certificates that the server sent, as DER.
+
+    Before Python 3.13, `get_unverified_chain` is available only on the private `_sslobj`.
+    """
     get_chain = getattr(connection, "get_unverified_chain", None) or connection._sslobj.get_unverified_chain
     chain = get_chain() or []
     return [

@@ -28,6 +28,7 @@ from raftchaos.identity.private_files import check_private_directory, check_priv
 KEYSTORE_DIRECTORY: Final = "identity"
 PEER_FILE: Final = "peer.pem"
 KEY_FILE: Final = "peer.key"
+"""The file that holds the peer's key until the peer has a certificate. The key then moves to `PEER_FILE`."""
 AUTHORITIES_FILE: Final = "authorities.pem"
 
 
@@ -60,13 +61,13 @@ class Keystore:
         return None if data is None else load_certificates(data, str(self.peer_file))[0]
 
     def issuer_fingerprint(self) -> str | None:
-        """Return the fingerprint of the CA that signed the peer's certificate, or None without a certificate."""
+        """Return the fingerprint of the CA that signed the peer's certificate, or None if there is no certificate."""
         data = self._read(PEER_FILE)
         chain = [] if data is None else load_certificates(data, str(self.peer_file))
         return fingerprint_of(chain[1]) if len(chain) > 1 else None
 
     def key(self) -> ec.EllipticCurvePrivateKey:
-        """Return the peer's private key. The first call creates the key, and later calls return the same one."""
+        """Return the peer's private key. If none is stored yet, create and store one."""
         data = self._read(PEER_FILE) or self._read(KEY_FILE)
         if data is None:
             key = new_key()

@@ -1,7 +1,8 @@
 """The certificates with which proxies impersonate external services in order to intercept TLS.
 
-Only programs that are started by `raftchaos exec` trust these certificates. Each host gets one valid certificate, and
-one for each *defect* (such as an expired date) that the `tls_handshake` fault can present.
+Only programs that are started by `raftchaos exec` trust these certificates. Each host gets one valid certificate and
+one defective certificate per *defect*, such as having expired. The `tls_handshake` fault presents the defective
+certificates to clients.
 """
 
 from __future__ import annotations
@@ -22,18 +23,21 @@ from raftchaos.identity.tls_termination import defective_certificate_path
 
 _NO_DEFECT: Final = ""
 _TRUSTED_DEFECTS: Final = ("expired", "wrongName")
-"""The defects whose certificates programs must trust.
+"""The defects for which the client program must trust the certificate or its CA.
 
-Otherwise a program would report an unknown authority instead of the intended defect.
+Otherwise the program would report an unknown authority instead of the intended defect.
 """
 _UNTRUSTED_DEFECTS: Final = ("unknownAuthority", "incompleteChain")
 CERTIFICATE_DEFECTS: Final = (*_TRUSTED_DEFECTS, *_UNTRUSTED_DEFECTS)
-"""All defects. Their certificates are stored next to the host's valid certificate."""
+"""All defects. A host's defective certificates are stored next to its valid certificate."""
 _PAST_TIMESTAMP: Final = 1.6e9  # September 2020
 
 
 def _create_pem(host: str, defect: str) -> bytes:
-    """Return a new key and a certificate with this defect, as PEM. An expired certificate is followed by its CA."""
+    """Return a new key and a certificate with this defect, as PEM.
+
+    For the defect `expired`, the certificate of the issuing CA is appended.
+    """
     if defect not in ("expired", "incompleteChain"):
         certified_host = "another-host.invalid" if defect == "wrongName" else host
         return b"".join(create_server_certificate([certified_host]))
@@ -48,7 +52,8 @@ def _create_pem(host: str, defect: str) -> bytes:
 def ensure_host_certificates(folder: Path, host: str) -> tuple[Path, str]:
     """Create a host's certificates unless they exist.
 
-    Returns the file with the valid certificate and its key, and the certificates to trust (PEM).
+    Returns a pair: the path of the file that holds the valid certificate and its key, and the PEM text of the
+    certificates that client programs must trust.
 
     Raises:
         HostEnvironmentError: A file cannot be written or read, or other users can read it.

@@ -1,7 +1,8 @@
 """The certificates with which a proxy impersonates the services that a Kubernetes pod calls.
 
-The pod's init container creates the certificates in one of the pod's volumes, and the raftchaos peer on the node reads
-them from there. As a result, no other pod trusts them, and the pod can start even if no peer is running.
+The pod's init container creates the certificates in one of the pod's volumes. The *peer*, which is the raftchaos
+process on the pod's node, reads them from there. Because each pod creates its own certificates, no other pod trusts
+them, and the pod can start even if no peer is running.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from raftchaos.identity.mitm_ca import CERTIFICATE_DEFECTS, ensure_host_certific
 from raftchaos.identity.tls_termination import defective_certificate_path
 
 TRUSTED_DIRECTORY: Final = "trusted"
-"""The directory in the volume that the application mounts."""
+"""The volume's subdirectory with the certificates to trust. The pod's application mounts this subdirectory."""
 _KEYS_DIRECTORY: Final = "keys"
-"""The directory in the volume that only the peer reads."""
+"""The volume's subdirectory with the private keys. Only the peer reads this subdirectory."""
 _UPSTREAM_CA_FILE: Final = "authorities"
 """The file in the keys directory that holds the CAs of the real services."""
 _MAX_CA_FILE_BYTES: Final = 1024 * 1024
@@ -33,10 +34,10 @@ _MAX_KEY_BYTES: Final = 256  # This is enough for an EC P-256 key.
 
 
 def create_in_volume(volume: Path, hosts: Sequence[str], authorities: bytes) -> bytes:
-    """Create new keys and certificates for these hosts, and return the certificates to trust (PEM).
+    """Create new keys and certificates for these hosts, and return the certificates that the pod must trust (PEM).
 
     Args:
-        authorities: The CAs with which the proxy verifies the real hosts.
+        authorities: The CA certificates (PEM) that the proxy uses to verify the real services.
 
     Raises:
         HostEnvironmentError: The volume cannot be written.
@@ -56,9 +57,10 @@ def create_in_volume(volume: Path, hosts: Sequence[str], authorities: bytes) -> 
 
 
 def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
-    """Return the content of a host's files in a pod's volume by name, or an empty dict if any is missing.
+    """Read a host's files from a pod's volume, and return a mapping from file name to content.
 
-    The pod controls the volume, so symbolic links are not followed: a link could point to a key of this peer.
+    The mapping is empty if any file is missing or invalid. Symbolic links are not followed, because the pod controls
+    the volume and could create a link to one of the peer's own keys.
     """
     host_file = Path(f"{host}.pem")
     names = [
@@ -71,7 +73,7 @@ def read_from_volume(volume: Path, host: str) -> dict[str, bytes]:
         directory_fd = os.open(volume / _KEYS_DIRECTORY, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         stack.callback(os.close, directory_fd)
         for name in names:
-            # O_PATH does not open the file itself, which might be a device.
+            # The pod might have put a device here. O_PATH allows checking the file's type without opening the file.
             path_fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory_fd)
             stack.callback(os.close, path_fd)
             if stat.S_ISREG(os.fstat(path_fd).st_mode):
@@ -94,9 +96,10 @@ def _sanitize_pem(pem: bytes) -> bytes:
 
 
 def copy_to_peer(files: dict[str, bytes], host: str, folder: Path) -> tuple[str, str, str]:
-    """Write the result of `read_from_volume` to a directory of this peer, where the pod cannot change it.
+    """Write the result of `read_from_volume` to one of the peer's directories, where the pod cannot change it.
 
-    Returns the paths of the certificate, its key, and the CAs of the real host. Raises OSError.
+    Returns three paths: the certificate file, the key file, and the file with the real service's CAs. The first two
+    paths are equal, because one file holds both the certificate and the key. Raises OSError.
     """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     for name, content in files.items():

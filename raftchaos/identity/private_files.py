@@ -1,4 +1,7 @@
-"""Permission checks that reject secret files and directories that other users can access."""
+"""Permission checks that ensure that other users cannot access secret files and directories.
+
+Each check raises a `HostEnvironmentError` whose `hint` gives the command that fixes the problem.
+"""
 
 from __future__ import annotations
 
@@ -11,21 +14,25 @@ from raftchaos.errors import HostEnvironmentError
 
 
 def check_private_file(file: Path) -> None:
-    """Raise `HostEnvironmentError` if other users can read or write a file. The hint gives the fix."""
+    """Raise `HostEnvironmentError` if other users can read or write a file."""
     _check_permissions(file, 0o600)
 
 
 def check_private_directory(folder: Path) -> None:
-    """Raise `HostEnvironmentError` if other users can access a directory. The hint gives the fix."""
+    """Raise `HostEnvironmentError` if other users can access a directory."""
     _check_permissions(folder, 0o700)
 
 
 def check_directory_writers(folder: Path) -> None:
-    """Raise `HostEnvironmentError` if other users can write to a directory. The hint gives the fix."""
+    """Raise `HostEnvironmentError` if other users can write to a directory."""
     _check_permissions(folder, 0o700, forbidden_bits=0o022)
 
 
 def _check_permissions(path: Path, expected_mode: int, forbidden_bits: int = 0o077) -> None:
+    """Require that the path belongs to the current user or root, and that its mode has none of `forbidden_bits`.
+
+    `expected_mode` is only the mode that the error recommends.
+    """
     try:
         status = os.stat(path)
     except OSError as error:
@@ -38,8 +45,8 @@ def _check_permissions(path: Path, expected_mode: int, forbidden_bits: int = 0o0
             hint=f"run this as user {status.st_uid}, or: chown {os.geteuid()} {quoted_path}",
         )
     if status.st_uid == 0 and os.geteuid() != 0:
-        # Allow the group to read the file. If a pod has an fsGroup, Kubernetes mounts its Secrets as owned by root and
-        # readable by that group.
+        # Allow the group to read the file. If a pod sets `fsGroup`, Kubernetes mounts the pod's Secrets as files that
+        # root owns and that this group can read.
         forbidden_bits &= ~stat.S_IRGRP
     if mode & forbidden_bits:
         raise HostEnvironmentError(

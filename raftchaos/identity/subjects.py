@@ -1,4 +1,7 @@
-"""The subject of a certificate: the peer or caller (API client) that a verified certificate identifies."""
+"""The subject of a certificate: the peer or caller (API client) that a verified certificate identifies.
+
+A certificate is issued either by a CA that raftchaos created, or by an *external CA*, which the user provides.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from typing import Any, Final
 
 SCHEME: Final = "raftchaos://"
 ORGANIZATION: Final = "raftchaos"
-"""The organization name of the CAs that raftchaos creates. Such a CA signs for only one cluster."""
+"""The organization name in each CA that raftchaos creates. Such a CA issues certificates for only one cluster."""
 PEER: Final = "peer"
 SUBJECT_KINDS: Final = frozenset({PEER, "viewer", "operator", "admin"})
 
@@ -18,14 +21,13 @@ class Subject:
     """The holder of a certificate."""
 
     cluster: str
-    """The id of the cluster, or empty if the user's own CA issued the certificate."""
+    """The ID of the cluster, or empty if an external CA issued the certificate."""
     kind: str
     """Either `peer` or the role of a caller."""
     names: tuple[str, ...]
-    """The holder's names. There can be several only if the user's own CA issued the certificate."""
+    """The holder's names. There can be several only if an external CA issued the certificate."""
     id: str = ""
-    """The ID of a peer's data directory or of a caller's token, or empty if the user's own CA issued the certificate.
-    """
+    """The ID of a peer's data directory or of a caller's token, or empty if an external CA issued the certificate."""
 
     @property
     def uri(self) -> str:
@@ -47,24 +49,26 @@ def parse_subject_uri(uri: str) -> Subject | None:
 def subject_of(certificate: Mapping[str, Any] | None) -> Subject | None:
     """Return the subject of a verified certificate from `getpeercert()`, or None if it has no valid subject.
 
-    A raftchaos URI takes precedence over DNS names, because a peer can choose its own DNS names. A certificate with
-    several raftchaos URIs has no valid subject.
+    The subject comes from the certificate's raftchaos URI. A certificate with several such URIs has no valid subject.
+    DNS names are used only if there is no such URI, because a peer can choose the DNS names in its own certificate.
     """
     if not certificate:
         return None
-    names = certificate.get("subjectAltName", ())
-    uris = [value for kind, value in names if kind == "URI" and value.startswith(SCHEME)]
+    alternative_names = certificate.get("subjectAltName", ())
+    uris = [value for kind, value in alternative_names if kind == "URI" and value.startswith(SCHEME)]
     if uris:
         return parse_subject_uri(uris[0]) if len(uris) == 1 else None
-    hosts = tuple(value for kind, value in names if kind == "DNS")
+    hosts = tuple(value for kind, value in alternative_names if kind == "DNS")
     return Subject("", PEER, hosts) if hosts else None
 
 
 def peer_mismatch(subject: Subject | None, *, cluster: str, name: str, directory: str | None) -> str | None:
-    """Return why a subject may not act as the given peer, or None if it may.
+    """Return the reason why a subject may not act as the given peer, or None if it may.
 
-    In the returned text, "it" is the peer that presented the certificate. If `directory` is None, any data directory ID
-    is accepted.
+    The reason is part of a message, in which "it" refers to the peer that presented the certificate.
+
+    Args:
+        directory: The ID of the peer's data directory, or None to accept any ID.
     """
     if subject is None or subject.kind != PEER:
         return "its certificate is not a peer certificate"

@@ -1,7 +1,10 @@
 """The TLS 1.3 contexts (RFC 8446) of peers and API clients, and explanations of handshake failures.
 
-A peer's certificate and trusted CAs can be replaced without closing its connections. In the explanations, "it" is the
-other side of the connection.
+A *peer* is a raftchaos server that is a member of a cluster. A peer can replace its certificate and its trusted CAs
+without closing its connections. A *cluster CA* is a CA that raftchaos created, as opposed to one that the user
+provides.
+
+The explanations are messages for the user, in which "it" refers to the other side of the connection.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.identity.subjects import ORGANIZATION, peer_mismatch, subject_of
 
 _CLUSTER_CA_ATTRIBUTE: Final = (("organizationName", ORGANIZATION),)
+"""The attribute in a certificate's subject that identifies a cluster CA."""
 _X509_V_FLAG_NO_CHECK_TIME: Final = 0x20_0000  # The `ssl` module does not export this OpenSSL flag.
 # These are OpenSSL's verification error codes.
 _DATE_ERRORS: Final = {9: "not valid yet", 10: "expired"}
@@ -68,7 +72,7 @@ def server_context(authorities: bytes, chain: Path, key: Path | None = None, *, 
     context.verify_mode = ssl.CERT_REQUIRED if required else ssl.CERT_OPTIONAL
     _ignore_dates(context)
     context.num_tickets = 0  # Disable session resumption, so that every connection presents its certificate.
-    # Every client supports this curve (RFC 8446, 9.1), and others can take ten times as long.
+    # Every client supports this curve (RFC 8446, 9.1). With other curves, the key exchange can take ten times as long.
     context.set_ecdh_curve("prime256v1")
     return context
 
@@ -88,8 +92,8 @@ def peer_context(authorities: bytes, chain: Path | None = None, key: Path | None
 def client_context(authorities: bytes, chain: Path | None = None, key: Path | None = None) -> ssl.SSLContext:
     """Create the context with which a client connects to the API.
 
-    A CA that raftchaos created signs certificates for only one cluster, so its certificates are accepted at any
-    address. With any other CA, the host name is checked.
+    If all trusted CAs are cluster CAs, the host name is not checked, because such a CA issues certificates for only one
+    cluster. With any other CA, the host name is checked.
     """
     context = _create_context(ssl.PROTOCOL_TLS_CLIENT, authorities, chain, key)
     context.check_hostname = not _trusts_only_cluster_cas(context)
@@ -103,11 +107,15 @@ def _trusts_only_cluster_cas(context: ssl.SSLContext) -> bool:
 
 
 def _ignore_dates(context: ssl.SSLContext) -> None:
-    """Disable the check of validity dates for the cluster's own CAs, so that a wrong clock cannot partition peers.
+    """Disable the check of validity dates if the context trusts only cluster CAs.
 
-    Use this only where the cluster's replicated state is available, because that state then determines validity. A
-    certificate is valid while its node is a member or its token is listed, and invalid once its node is removed. The
-    dates of certificates from the user's own CA are still checked, because nothing else ends their validity.
+    This keeps a wrong clock from disconnecting peers from each other. Call this only in a process that has the
+    cluster's replicated state, because that state determines validity instead of the dates. A peer's certificate is
+    valid until the peer is removed from the cluster. An API client's certificate is valid as long as the state contains
+    the client's token.
+
+    If the user provides the CA, the dates are still checked, because expiry is the only way in which its certificates
+    become invalid.
     """
     if _trusts_only_cluster_cas(context):
         context.verify_flags |= _X509_V_FLAG_NO_CHECK_TIME
@@ -116,16 +124,19 @@ def _ignore_dates(context: ssl.SSLContext) -> None:
 class PeerTlsContexts:
     """The TLS contexts of a peer, and its checks of other peers' certificates.
 
-    The contexts `server` (for the Raft port) and `api` are passed to their listeners once and never change, but each
-    handshake uses the newest certificate. The context `client` is replaced on each reload, so read the attribute again
-    for each connection attempt.
+    The contexts `server` (for the Raft port) and `api` (for the API port) are passed to their listeners once. They
+    remain the same objects, but each handshake uses the newest certificate. In contrast, `replace` creates a new
+    `client` context, so read that attribute again for each connection attempt.
     """
 
     def __init__(
         self, authorities: bytes, chain: Path, key: Path | None = None, *, wall: Callable[[], float] = time.time
     ) -> None:
         self.is_revoked: Callable[[str], bool] = lambda directory: False
-        """A predicate that says whether the peer with a given data directory was removed."""
+        """A predicate that takes the ID of a peer's data directory, and says whether that peer has been removed.
+
+        The owner of this object assigns the real predicate.
+        """
         self._files = (chain, key)
         self._wall_clock = wall
         self.replace(authorities)
@@ -133,7 +144,10 @@ class PeerTlsContexts:
         self.api = self._create_listener_context(required=False)
 
     def replace(self, authorities: bytes) -> None:
-        """Reload the certificate files and trust these CAs, for new connections only. Raises HostEnvironmentError."""
+        """Reload the certificate files and trust these CAs. Existing connections are not affected.
+
+        Raises HostEnvironmentError if the files or the CAs are unusable.
+        """
         chain, key = self._files
         client = peer_context(authorities, chain, key)
         server_contexts = {
@@ -142,6 +156,7 @@ class PeerTlsContexts:
         self.client = client
         self._current_server_contexts = server_contexts
         self.authorities = authorities
+        # This is the peer's own certificate, as DER.
         self.leaf = ssl.PEM_cert_to_DER_cert(_first_certificate(chain.read_text()))
 
     def api_client_context(self) -> ssl.SSLContext:
@@ -153,7 +168,11 @@ class PeerTlsContexts:
     def identity_mismatch(
         self, certificate: Mapping[str, Any] | None, cluster: str, name: str, directory: str | None
     ) -> str | None:
-        """Return why the holder of a verified certificate may not act as the given peer, or None if it may."""
+        """Return the reason why the holder of a verified certificate may not act as the given peer, or None if it may.
+
+        Args:
+            directory: The ID of the peer's data directory, or None to accept any ID.
+        """
         return peer_mismatch(subject_of(certificate), cluster=cluster, name=name, directory=directory)
 
     def explain(self, error: BaseException) -> str | None:

@@ -25,16 +25,18 @@ HandshakeErrorCallback = Callable[[object, BaseException], None]
 
 _ACCEPT_RETRY_SECONDS: Final = 0.005
 _HANDSHAKE_RECORD_TYPE: Final = b"\x16"  # See RFC 8446, 5.1.
-_MAX_DISCARDED_BYTES: Final = 65_536  # This much of a plaintext request is read and discarded.
+_MAX_DISCARDED_BYTES: Final = 65_536  # At most this much of a plaintext request is read and discarded.
 _OUT_OF_RESOURCES_ERRNOS: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 class TlsListener:
-    """A listener that passes on a connection only after its handshake has completed.
+    """A listener that passes a connection to its asyncio protocol only after the TLS handshake has completed.
 
     Call `start` or `adopt` once, and `close` once.
 
-    If too many handshakes are pending, the oldest is aborted, because a legitimate handshake takes only milliseconds.
+    If too many handshakes are pending, the oldest is aborted. A legitimate handshake takes only milliseconds, so the
+    oldest is the least likely to be legitimate.
+
     Handshakes use a lot of CPU time, so only one starts in each iteration of the event loop. The newest starts first
     (LIFO), so that a legitimate client does not wait behind a flood of connections.
     """
@@ -54,7 +56,8 @@ class TlsListener:
 
         Args:
             context: The TLS context, or None to accept connections without a handshake.
-            free_descriptor: Closes an unimportant connection. It is called when no file descriptor is left.
+            free_descriptor: A callback that closes an unimportant connection. The listener calls it when the process
+                has run out of file descriptors.
             plaintext_response: The bytes to send to a client that does not use TLS.
         """
         self._context = context
@@ -67,6 +70,7 @@ class TlsListener:
         self._listening_sockets: set[socket.socket] = set()
         # This maps the task of each pending handshake to its client's address, oldest first.
         self._handshakes: dict[asyncio.Task[None], object] = {}
+        # These are the accepted sockets that no transport owns yet.
         self._sockets_before_handshake: set[socket.socket] = set()
         self._turn_waiters: list[asyncio.Future[None]] = []  # The newest waiter comes last.
 
@@ -109,6 +113,7 @@ class TlsListener:
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _accept_from(self, server_socket: socket.socket) -> None:
+        """Start or resume accepting connections from a socket, unless the listener has been closed."""
         if server_socket in self._listening_sockets:
             asyncio.get_running_loop().add_reader(server_socket, self._accept, server_socket)
 
@@ -158,6 +163,7 @@ class TlsListener:
             self._on_handshake_error(address, error)
 
     async def _wait_for_turn(self) -> None:
+        """Wait until this handshake may start. One handshake starts per iteration of the event loop, newest first."""
         loop = asyncio.get_running_loop()
         if not self._turn_waiters:
             loop.call_soon(self._wake_newest)
@@ -182,7 +188,7 @@ class TlsListener:
 def guard_protocol_factory(factory: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
     """Wrap a protocol factory so that an exception in it aborts only one connection.
 
-    A uvloop server stops accepting connections once its factory has raised.
+    Without the wrapper, a uvloop server would stop accepting connections after the factory's first exception.
     """
 
     def protocol() -> asyncio.Protocol:
@@ -198,7 +204,7 @@ def guard_protocol_factory(factory: Callable[[], asyncio.Protocol]) -> Callable[
 async def _starts_with_tls(sock: socket.socket, timeout: float) -> bool:
     """Return whether the first byte starts a TLS handshake, without consuming the byte.
 
-    A closed connection also gives True. Raises `TimeoutError` if nothing arrives in time.
+    Also return True if the client has closed the connection. Raises `TimeoutError` if nothing arrives in time.
     """
     async with asyncio.timeout(timeout):
         await wait_readable(sock)
@@ -218,7 +224,7 @@ async def wait_readable(sock: socket.socket) -> None:
 
 class _AbortingProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports have the methods of this class without inheriting from it.
+        # The cast is needed because uvloop's transports implement `asyncio.Transport` without inheriting from it.
         cast(asyncio.Transport, transport).abort()
 
 

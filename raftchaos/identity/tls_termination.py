@@ -14,8 +14,8 @@ from raftchaos.files import read_regular_file
 from raftchaos.identity.private_files import check_private_file
 
 log = logging.getLogger(__name__)
-# The proxy speaks to the real service in the client's protocol. HTTP/2 is therefore chosen only if the client offers
-# nothing else.
+# The proxy uses the same protocol with the real service as with the client, and the service might not support HTTP/2.
+# HTTP/1.1 therefore comes first, so that HTTP/2 is chosen only if the client does not offer HTTP/1.1.
 _ALPN_PROTOCOLS: Final = ["http/1.1", "h2"]
 
 
@@ -70,18 +70,18 @@ def defective_certificate_path(file: str | Path, defect: str) -> Path:
 
 
 class RejectionDetectingSSLObject(ssl.SSLObject):
-    """The server side of a TLS connection that detects when the client rejects the certificate.
+    """The server side of a TLS connection, with detection of clients that reject the certificate.
 
-    Many clients disconnect without sending an alert, and the event loop does not report such a disconnect. A rejection
-    is therefore inferred if this object is destroyed while the handshake is waiting for the client's reply to the
-    certificate.
+    Many clients reject a certificate by disconnecting without a TLS alert, and the event loop does not report such a
+    disconnect. A rejection is therefore inferred if this object is destroyed while the handshake is waiting for the
+    client's reply to the certificate.
     """
 
     on_rejected: Callable[[], None]
-    """The callback for a client that rejects the certificate.
+    """The callback to invoke when the client rejects the certificate.
 
-    A client that pins certificates disconnects silently after the handshake. In that case, the owner of the connection
-    must invoke this callback.
+    A client that pins certificates completes the handshake and then disconnects without sending data. This class cannot
+    detect that case, so the code that handles the connection must invoke the callback itself.
     """
     host = ""
     """The server name that the client requested (SNI)."""
@@ -101,6 +101,7 @@ class RejectionDetectingSSLObject(ssl.SSLObject):
         self._read_waits = 0
 
     def __del__(self) -> None:
+        """Report a rejection if the handshake was still waiting for the client's reply to the certificate."""
         if self._read_waits > 1:
             self.on_rejected()
 
@@ -117,7 +118,7 @@ class TlsTermination:
         """Load the certificate. If the files are invalid, log an error and refuse connections until they are valid.
 
         Args:
-            on_rejected: Called for each client that disconnects after it has seen the certificate.
+            on_rejected: Called for each client that rejects the certificate.
         """
         self._files = (certificate, key)
         self._modification_times: tuple[int, ...] = ()

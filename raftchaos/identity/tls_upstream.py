@@ -15,7 +15,7 @@ _MAX_CA_FILE_BYTES: Final = 1024 * 1024
 
 
 def check_upstream_tls_files(ca: str, certificate: str) -> None:
-    """Check that a proxy can use these files (see `raftchaos.core.ports.proxy_spec.TlsFiles`).
+    """Check that a proxy can use these files to connect to its upstream. `UpstreamTls` describes the files.
 
     Raises UsageError or HostEnvironmentError, which name the unusable file.
     """
@@ -28,8 +28,8 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     try:
         trusted_pem = None
         if ca:
-            # Another user may own the file. Reading only a regular file of limited size keeps that user from blocking
-            # all proxies.
+            # Another user may own the file, and could block all proxies by replacing it with a FIFO or a huge file.
+            # Therefore, read only a regular file, and limit the size.
             pem = read_regular_file(Path(ca), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
             # An empty string would select the system's CAs, so pass invalid data to get an error instead.
             trusted_pem = pem or "none"
@@ -46,10 +46,11 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
 
 
 class UpstreamTls:
-    """The client TLS contexts for one upstream.
+    """The TLS contexts with which a proxy connects to one upstream.
 
     The upstream's certificate is verified against the CAs in the file `ca`, or against the system's CAs if `ca` is
-    empty. The files may be replaced at any time, and new connections use their current content.
+    empty. The optional file `certificate` holds the proxy's client certificate and its key. The files may be replaced
+    at any time, and new connections use their current content.
     """
 
     def __init__(self, ca: str, certificate: str) -> None:
@@ -57,13 +58,14 @@ class UpstreamTls:
         self._modification_times: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
         self.declined_http1 = False
-        """Whether the upstream did not select HTTP/1.1 in a handshake.
+        """Whether the upstream was offered only HTTP/1.1 through ALPN and did not select it.
 
-        Such an upstream either speaks only HTTP/2, or does not use ALPN.
+        Such an upstream either speaks only HTTP/2, or does not use ALPN. The code that opens connections sets this
+        flag.
         """
 
     def context(self, protocol: str) -> ssl.SSLContext:
-        """Return the context that offers the ALPN protocols `http/1.1`, `h2`, or both separated by a space.
+        """Return a context that offers `protocol` through ALPN. The value is `http/1.1`, `h2` or `http/1.1 h2`.
 
         Raises OSError, UsageError or HostEnvironmentError if the files are unusable.
         """

@@ -4,7 +4,7 @@ An *API token* authenticates a client, and has the form `rct_ID_SECRET`. The clu
 the 256-bit secret.
 
 A *join token* lets a new peer join the cluster, and has the form `rcj1.FINGERPRINT.SECRET`. Its secret is the seed of
-an Ed25519 key (RFC 8032). The cluster stores only the public key, which is not enough to join.
+an Ed25519 key (RFC 8032). The cluster stores only the public key, so the stored data does not allow anyone to join.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ JOIN_PREFIX: Final = "rcj1"
 SECRET_BYTES: Final = 32
 _API_TOKEN_PATTERN: Final = re.compile(r"rct_([0-9a-f]{16})_([A-Za-z0-9_-]{43})")
 _SIGNATURE_CONTEXT: Final = b"raftchaos join v1\n"
+"""The prefix of every signed join request. It keeps a signature from being valid for any other purpose."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +62,10 @@ def parse_api_token(text: str) -> tuple[str, str] | None:
 
 
 def token_reference(text: str) -> str:
-    """Return the name or id that refers to a token, given its name, its id, or the whole token.
+    """Return a name or id by which the cluster can look up a token.
+
+    `text` is the token's name, its id, or the whole token. A name or id is returned unchanged, and a whole token is
+    reduced to its id.
 
     Raises:
         UsageError: The text is none of these. The error does not quote the text, which may be a secret.
@@ -93,6 +97,7 @@ class JoinToken:
     fingerprint: str
     """The hexadecimal SHA-256 fingerprint of the cluster's CA certificate."""
     seed: bytes
+    """The token's secret, from which the Ed25519 key is derived."""
 
     def __repr__(self) -> str:
         return f"JoinToken({self.id})"
@@ -111,11 +116,11 @@ class JoinToken:
 
     @property
     def id(self) -> str:
-        """The id under which the token is listed."""
+        """The token's id, as `raftchaos token list` shows it."""
         return join_token_id(self.public_key)
 
     def sign_request(self, server_certificate: bytes, request: Mapping[str, object]) -> bytes:
-        """Return a signature that is valid only for this request to the server with this certificate (DER)."""
+        """Sign a join request. The signature is valid only for this request and this server certificate (DER)."""
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         return Ed25519PrivateKey.from_private_bytes(self.seed).sign(_signed_message(server_certificate, request))
@@ -156,7 +161,10 @@ def parse_join_token(text: str) -> JoinToken:
 def verify_join_proof(
     public_key: bytes, proof: bytes, server_certificate: bytes, request: Mapping[str, object]
 ) -> bool:
-    """Return whether the holder of a join token signed this request for the server with this certificate (DER)."""
+    """Return whether `proof` is a valid signature from `JoinToken.sign_request`.
+
+    The signature must match the token's public key, the server's certificate (DER) and the request.
+    """
     from cryptography.exceptions import InvalidSignature
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 

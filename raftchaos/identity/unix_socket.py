@@ -1,11 +1,13 @@
-"""The Unix sockets through which local users reach the API of a peer.
+"""The Unix sockets through which local users reach the API of a *peer*, a running raftchaos server.
 
 Peer and client both derive the socket's path from the API address and the network namespace. The namespace is needed
 because an address identifies a peer only within one namespace, and several namespaces may share the socket directory.
 
-The socket directory must be accessible only to its owner, and a directory of another user is ignored. As an exception,
-a client that runs as root also uses the directory of the system service, which only root can create. A socket is
-*stale* if its file exists but no process listens on it.
+The socket directory must be accessible only to its owner, and a directory that belongs to another user is ignored.
+There is one exception: a client that runs as root also uses `/run/raftchaos`, the directory of the system service,
+regardless of its owner. This is safe because only root can create that directory.
+
+A socket is *stale* if its file exists but no process listens on it.
 """
 
 from __future__ import annotations
@@ -46,6 +48,7 @@ def _socket_file_name(address: str) -> str:
 
 
 def _address_stem(address: str) -> str:
+    """Return the part of a socket's file name that represents the address. A long or unusual address is hashed."""
     host, port = parse_address(address)
     name = f"{_LOOPBACK_ALIASES.get(host.lower(), host.lower())}-{port}"
     is_usable = re.fullmatch(r"[a-z0-9.:-]+", name) is not None and len(name) <= _MAX_STEM_LENGTH
@@ -93,8 +96,8 @@ def runtime_directory() -> Path:
             folder.mkdir(mode=0o700, exist_ok=True)
             status = folder.lstat()
             if stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o022:
-                # An administrator or systemd may have created the directory with a wider mode. No other user could
-                # write to it, so it is safe to restrict and use.
+                # An administrator or systemd may have created the directory with a more permissive mode. Other users
+                # had no write access, so it is safe to tighten the mode and use the directory.
                 folder.chmod(0o700)
         except OSError as error:
             last_problem = f"{folder}: {error.strerror}"
@@ -109,7 +112,10 @@ def runtime_directory() -> Path:
 
 
 def is_listening(socket_path: Path) -> bool:
-    """Return whether a process listens on a Unix socket, without blocking. A killed process leaves a stale file."""
+    """Return whether a process listens on a Unix socket, without blocking.
+
+    The existence of the file is not enough, because a killed process leaves its socket file behind.
+    """
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)
         try:
@@ -125,11 +131,12 @@ def is_listening(socket_path: Path) -> bool:
 def publish_socket(temporary_path: Path, socket_path: Path) -> None:
     """Rename a listening socket to its public path, replacing any stale socket of a killed peer.
 
-    Only the peer that has bound the API port calls this, so two peers do not race.
+    A peer calls this only after it has bound the API port. Only one peer can bind that port, so two peers do not race
+    for the path.
 
     Raises:
-        HostEnvironmentError: Another process listens there anyway, for example because two peers resolve the same host
-            name to different addresses.
+        HostEnvironmentError: Another process already listens at `socket_path`. This can happen if two peers resolve the
+            same host name to different addresses.
     """
     if is_listening(socket_path):
         raise HostEnvironmentError(
@@ -149,8 +156,8 @@ def unpublish_socket(socket_path: Path) -> None:
 def _remove_stale_sockets(folder: Path) -> None:
     """Remove the sockets of killed peers.
 
-    A stale socket for the default address stays until a peer uses that address again. The stale socket tells a client
-    that its peer was killed.
+    A stale socket for the default API address is kept until a peer uses that address again, so that a client can tell
+    that the peer was killed (see `was_killed`).
     """
     for file in sorted(folder.glob("*.sock")):
         if file.is_symlink():
@@ -175,8 +182,9 @@ def _remove_if_stale(socket_path: Path) -> None:
 def _alias_path(socket_path: Path) -> Path:
     """Return the path of a socket's *alias*, a symbolic link without the namespace in its name.
 
-    The alias is for users and for tools such as curl, and points to the first peer that had the address. raftchaos
-    itself does not use the alias, because that peer may be in another namespace.
+    The alias is for users and for tools such as curl. If peers in several namespaces have the same address, the alias
+    points to the one that started first. raftchaos itself does not use the alias, because it could lead to a peer in
+    another namespace.
     """
     address_stem, *_ = socket_path.name.rsplit(".", 2)  # Drop the namespace and the extension.
     return socket_path.with_name(f"{address_stem}.sock")
@@ -199,7 +207,10 @@ def find_socket(address: str) -> Path | None:
 
 
 def find_peer_pid(address: str) -> int:
-    """Return the pid of this user's running peer with this API address, or 0 if it is not visible."""
+    """Return the pid of this user's running peer with this API address.
+
+    Return 0 if there is no such peer, or if its process is not visible in this PID namespace.
+    """
     socket_path = find_socket(address)
     if socket_path is None:
         return 0
@@ -213,7 +224,7 @@ def find_peer_pid(address: str) -> int:
 def local_peer_addresses() -> list[str]:
     """Return the API addresses of this user's running peers in this network namespace.
 
-    Peers with long host names are missing, because their socket names are hashed.
+    Peers with long host names are omitted, because their socket names are hashes that do not reveal the address.
     """
     addresses = []
     with contextlib.suppress(OSError):

@@ -1,9 +1,11 @@
 """Importers that translate the experiments of Chaos Mesh, mockforge.io and toxiproxy into raftchaos documents.
 
-A *source document* is a YAML or JSON document of another tool. A *translator* is a function that consumes its fields
-and returns raftchaos documents. No field is dropped silently: a field that is not translated exactly gets a *remark*
-with its file and line, which marks it as *lost* (not carried over), *approximated* (for the user to check) or *ignored*
-(irrelevant to the experiment). DESIGN.md gives the reasons.
+A *source document* is a YAML or JSON document of another tool. A *translator* is a function that reads the fields of a
+source document and returns raftchaos documents. Reading a field *consumes* (removes) it.
+
+No field is dropped silently. A field that is not translated exactly gets a *remark*, a note for the user that gives the
+file and line. The remark marks the field as *lost* (not carried over), *approximated* (for the user to check) or
+*ignored* (irrelevant to the experiment). DESIGN.md explains this design.
 
 The shared modules are:
 

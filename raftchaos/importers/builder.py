@@ -1,8 +1,9 @@
 """A builder that turns a timeline of faults into valid `ChaosOrchestration` documents.
 
-Translators add faults with a start time, a duration and a *placement*, which is the set of step fields that select the
-targets, such as `targetPods`. The builder cuts the timeline into steps and validates the result. It removes and reports
-any part that is invalid.
+A *translator* reads a *source document*, which was written for another tool, and adds its faults to the builder. Each
+fault has a start time, a duration and a *placement*: the step fields that select the targets, such as `targetPods`. The
+builder divides the timeline into steps and validates the result. It removes and reports any part that is invalid.
+Reading a field of a `SourceNode` *consumes* (removes) it.
 
 A *probe* is a repeated check of the service's health, and a *hook* is an action before or after the faults. A
 *one-shot* fault, such as killing a process, happens once and has no duration.
@@ -27,20 +28,23 @@ from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.spec.variables import VariableOverrides, apply_overrides
 
 DEFAULT_DURATION_SECONDS: Final = 60.0
-"""The duration of a fault that is unlimited in the source document. In raftchaos, every fault must end."""
+"""The duration given to a fault that has no end in the source document. In raftchaos, every fault must end."""
 
 CONCURRENCY_POLICIES: Final = ("Forbid", "Allow", "Replace")
 
 _ONE_SHOT_STEP_SECONDS: Final = 1.0
 """The duration of a step that contains only one-shot faults, such as killing a process."""
 _DEFAULT_DEADLINE_SECONDS: Final = 3600
-"""The default deadline of an experiment. If the steps need longer, the deadline is their duration plus this value."""
+"""The default deadline of an experiment.
+
+If the steps and the recovery need more time, the deadline is set to the duration of the steps plus this value.
+"""
 _RECOVERY_SECONDS: Final = 60
-"""The time that a service has to recover. A probe must take at least one sample within it."""
+"""The time that a service has to recover after the faults. A probe must run at least once within this time."""
 _MAX_FAILURE_THRESHOLD: Final = 100
-"""The most consecutive failures that a probe may be configured to wait for."""
+"""The upper limit of a probe's `failureThreshold`, the number of consecutive failures at which the probe fails."""
 _MAX_HICCUP_SECONDS: Final = 600
-"""The longest outage that a probe may be configured to tolerate."""
+"""The upper limit of a probe's `hiccupSeconds`, the length of the longest outage that the probe tolerates."""
 _DIRECTIONS: Final = {"to": "outgoing", "from": "incoming", "both": "both"}
 _LIST_ITEM_PATH: Final = re.compile(r"spec\.(steps|steadyState|hooks)\[(\d+)\]")
 """Matches the path of a validation error inside a step, probe or hook. Each of those can be removed on its own."""
@@ -60,7 +64,10 @@ class TimelineEntry:
     start: float
     end: float
     placement: Mapping[str, Any]
-    """The step fields that select the targets, such as `targetPods`. If empty, the experiment's nodes are used."""
+    """The step fields that select the targets, such as `targetPods`.
+
+    If there are none, the faults affect the nodes that the experiment as a whole targets.
+    """
 
     @property
     def is_one_shot(self) -> bool:
@@ -76,6 +83,7 @@ class ExperimentBuilder:
     description: str = ""
     timeline: list[TimelineEntry] = field(default_factory=list)
     steady_state: list[dict[str, Any]] = field(default_factory=list)
+    """The experiment's probes."""
     hooks: list[dict[str, Any]] = field(default_factory=list)
     spec: dict[str, Any] = field(default_factory=dict)
     """Additional fields for the document's `spec`."""
@@ -85,7 +93,8 @@ class ExperimentBuilder:
     ) -> None:
         """Add faults to the timeline, starting at `start` and lasting `seconds`.
 
-        The namespace and the label values in `placement` may be lists. Each combination then gets its own entry.
+        The namespace and the label values in `placement` may be lists. Each combination of a namespace and label values
+        then gets its own timeline entry.
         """
         end = start + max(seconds, _ONE_SHOT_STEP_SECONDS)
         self.timeline += [
@@ -127,7 +136,8 @@ class ExperimentBuilder:
         """
         groups: dict[str, list[TimelineEntry]] = {}
         for entry in self.timeline:
-            # Entries are grouped by their node selection. Those without one are grouped by whether they target pods.
+            # Entries with the same `targetNodes` form one group. Entries without `targetNodes` form two groups: those
+            # that target pods, and the rest.
             targets_pods = "targetPods" in entry.placement or "targetServices" in entry.placement
             group_key = entry.placement.get("targetNodes", targets_pods)
             groups.setdefault(json.dumps(group_key, sort_keys=True), []).append(entry)
@@ -163,9 +173,10 @@ class ExperimentBuilder:
         return value.replace("{{", "{{ '{' }}{")
 
     def _build_document(self, source: SourceNode, entries: list[TimelineEntry], number: int) -> dict[str, Any] | None:
-        """Return a valid document for timeline entries that target the same nodes, or None if there is none.
+        """Return a valid document for timeline entries that target the same nodes, or None if none can be built.
 
-        `number` counts the experiment's documents from 1, and makes their names unique.
+        `number` is the document's position among the experiment's documents, starting at 1. It makes the document's
+        name unique.
         """
         nodes = entries[0].placement.get("targetNodes")
         steps = _build_steps(entries)
@@ -200,7 +211,7 @@ class ExperimentBuilder:
                 name: self._escape_expressions(value) for name, value in spec.items() if value not in ("", [], {}, None)
             },
         }
-        # The round trip removes shared references, which YAML would write as aliases.
+        # The round trip through JSON copies objects that occur more than once, which YAML would write as aliases.
         return _remove_invalid_parts(json.loads(json.dumps(document)), source)
 
 
@@ -235,7 +246,8 @@ def _build_steps(entries: list[TimelineEntry]) -> dict[str, Any]:
                 )
             )
             delay = 0.0
-        if _all_one_shot(active_entries):  # This also holds for a gap without faults.
+        # The condition is also true if no entry is active. The idle time becomes the delay of the next step.
+        if _all_one_shot(active_entries):
             delay += max(0.0, end - start - (_ONE_SHOT_STEP_SECONDS if active_entries else 0))
     return {"steps": _assign_unique_names(steps)}
 
@@ -265,7 +277,11 @@ def _as_list(value: Any) -> list[Any]:
 def _clamp_probe_settings(
     probes: list[dict[str, Any]], duration_seconds: float, source: SourceNode
 ) -> list[dict[str, Any]]:
-    """Lower the probes' thresholds and intervals in place, so that each probe can fail in the time available."""
+    """Lower the probes' thresholds and intervals in place, so that each probe has enough time to detect a failure.
+
+    A probe that runs during the faults (the phase `chaos`) must be able to reach its `failureThreshold` within
+    `duration_seconds`. Every probe must run at least once within the recovery time.
+    """
     for probe in probes:
         max_threshold = _MAX_FAILURE_THRESHOLD
         if "chaos" in probe.get("during", ["chaos"]):
@@ -295,8 +311,9 @@ def repeat_faults(
 ) -> list[TranslatedFault]:
     """Return the faults with parameters that repeat them every `interval_seconds`.
 
-    A continuous fault is switched on for `active_seconds` in each interval. The fault is left unchanged unless
-    `active_seconds` is positive and shorter than the interval.
+    A one-shot fault happens once in each interval. Any other fault is switched on for `active_seconds` in each
+    interval, provided that `active_seconds` is positive and shorter than the interval. Otherwise that fault is left
+    unchanged.
     """
     pulse = {
         "activeSeconds": tidy_number(active_seconds),
@@ -326,7 +343,10 @@ def take_direction(source: SourceNode, default: str = "both") -> str:
 
 
 def failure_tolerance(failure_count: float, interval_seconds: float) -> dict[str, float]:
-    """Return the fields of a probe that fails after `failure_count` consecutive failed samples."""
+    """Return the fields that make a probe fail after `failure_count` consecutive failed checks.
+
+    `hiccupSeconds` is the length of the longest outage that the probe tolerates.
+    """
     return {
         "failureThreshold": failure_count,
         "hiccupSeconds": tidy_number(min((failure_count - 1) * interval_seconds, _MAX_HICCUP_SECONDS)),
@@ -334,7 +354,7 @@ def failure_tolerance(failure_count: float, interval_seconds: float) -> dict[str
 
 
 def ports_parameter(port_texts: list[str]) -> object:
-    """Return the value of a network fault's `ports` parameter. A range is given as `8000:8010`."""
+    """Return the value of a network fault's `ports` parameter. A range such as `8000:8010` becomes `8000-8010`."""
     port_values = [int(port) if port.isdecimal() else port.replace(":", "-") for port in port_texts]
     return port_values[0] if len(port_values) == 1 else port_values
 
@@ -362,19 +382,21 @@ def _assign_unique_names(items: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Make the names of steps, probes or hooks valid and unique, in place, and return the list."""
     used_names: set[str] = set()
     for item in items:
-        printable = "".join(letter if letter.isprintable() else " " for letter in item["name"]).replace("/", "-")
+        printable = "".join(character if character.isprintable() else " " for character in item["name"]).replace(
+            "/", "-"
+        )
         base = name = " ".join(printable.split())[: limits.MAX_NAME_LENGTH].strip() or "step"
-        count = 1
+        suffix_number = 1
         while name in used_names:
-            count += 1
-            name = f"{base[: limits.MAX_NAME_LENGTH - 5]} {count}"
+            suffix_number += 1
+            name = f"{base[: limits.MAX_NAME_LENGTH - 5]} {suffix_number}"
         used_names.add(name)
         item["name"] = name
     return items
 
 
 def _remove_invalid_parts(document: dict[str, Any], source: SourceNode) -> dict[str, Any] | None:
-    """Remove invalid steps, probes, hooks and schedules until the document is valid, and report each.
+    """Remove invalid steps, probes, hooks and schedules until the document is valid, and report each removal.
 
     Return None if no step remains, or if another part of the document is invalid.
     """

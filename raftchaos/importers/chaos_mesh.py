@@ -1,10 +1,10 @@
 """The translator for single Chaos Mesh resources, such as NetworkChaos, PodChaos and StatusCheck.
 
-A chaos resource is translated into faults, a duration, and a placement, which is the set of step fields that select the
-pods or machines.
+A chaos resource is translated into faults, a duration and a *placement*: the step fields that select the pods or
+machines. A StatusCheck becomes a *probe*, which is a repeated check of a service's health.
 
-Reading a field of a `SourceNode` *consumes* it. A field that cannot be carried over is reported to the user as *lost*.
-A StatusCheck becomes a *probe*, which is a repeated check of a service's health.
+Reading a field of a `SourceNode` *consumes* (removes) it. A field that cannot be carried over is reported to the user
+as *lost*.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ _ALTERNATIVES: Final = {
     "GCPChaos": "process_kill or partition on the machine itself",
     "AzureChaos": "process_kill or partition on the machine itself",
 }
-"""The closest raftchaos faults for the kinds that have no equivalent."""
+"""The closest raftchaos faults for each kind of Chaos Mesh resource that cannot be translated."""
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
@@ -117,15 +117,17 @@ def translate_spec(
         )
         return [], {}, None
     if interval:
-        spec.child("scheduler").take("cron")  # The expression was translated into `interval`.
+        # Mark the field as consumed. Its expression was translated into `interval` above.
+        spec.child("scheduler").take("cron")
         return repeat_faults(faults, interval, duration or 0), placement, None
     return faults, placement, duration
 
 
 def sub_minute_interval(scheduler: object, name: str) -> float:
-    """Return the interval, in seconds, of a schedule such as `@every 15s`, which is too frequent for cron.
+    """Return the interval, in seconds, of a schedule that is too frequent for cron, such as `@every 15s`.
 
-    Return 0 if the field `name` of `scheduler` holds no interval, or an interval of a minute or more.
+    The schedule is read from the field `name` of `scheduler`. Return 0 if that field holds no interval, or holds an
+    interval of a minute or more.
     """
     schedule_text = scheduler.get(name) if isinstance(scheduler, Mapping) else None
     interval = (
@@ -169,15 +171,18 @@ def _translate_network_action(spec: SourceNode) -> list[TranslatedFault]:
             return [("packet_loss", {**interface, "percent": drop_percent, "direction": packet_direction})]
         type_ = "packet_reject" if spec.choice("partitionBehavior", ("drop", "reject")) == "reject" else "partition"
         return [(type_, {**interface, "direction": packet_direction})]
-    delay = netem_parameters(spec)
-    if delay:
-        faults.append(("network_delay", {**interface, **delay}))
+    delay_parameters = netem_parameters(spec)
+    if delay_parameters:
+        faults.append(("network_delay", {**interface, **delay_parameters}))
     loss = spec.child("loss")
     if "loss" in loss:
         faults.append(("packet_loss", {**interface, "percent": loss.number("loss"), "direction": packet_direction}))
-    if "rate" in (limit := spec.child("rate")):
+    if "rate" in (rate_section := spec.child("rate")):
         faults.append(
-            ("network_bandwidth", {**interface, "kilobytesPerSecond": take_rate(limit), "direction": packet_direction})
+            (
+                "network_bandwidth",
+                {**interface, "kilobytesPerSecond": take_rate(rate_section), "direction": packet_direction},
+            )
         )
     report_correlation(loss)
     return faults
@@ -244,16 +249,17 @@ def _translate_stress_ng(spec: SourceNode, arguments: str) -> list[TranslatedFau
 
 def _translate_http_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
     port = int(spec.number("port") or 80)
-    match: dict[str, Any] = {"path": spec.text("path"), "method": spec.text("method").upper()}
+    match_criteria: dict[str, Any] = {"path": spec.text("path"), "method": spec.text("method").upper()}
     direction = "upstream" if spec.choice("target", ("Request", "Response"), "Request") == "Request" else "downstream"
     if (code := _take_status_code(spec, direction)) is not None:
-        match["status"] = int(code)
+        match_criteria["status"] = int(code)
     headers = spec.mapping("request_headers")
     common_parameters: dict[str, Any] = {"port": port}
-    match = {name: value for name, value in match.items() if value and value != "*"}
-    if match or headers:
-        common_parameters["match"] = {**match, **({"header": headers} if headers else {})}
-    if percent := spec.number("percent", "percentage"):  # Chaos Mesh has no such field, but documents often contain it.
+    match_criteria = {name: value for name, value in match_criteria.items() if value and value != "*"}
+    if match_criteria or headers:
+        common_parameters["match"] = {**match_criteria, **({"header": headers} if headers else {})}
+    # Chaos Mesh has no percentage field, but users often write one.
+    if percent := spec.number("percent", "percentage"):
         common_parameters["probability"] = percent / 100
     faults: list[TranslatedFault] = []
     if spec.flag("abort"):
@@ -276,6 +282,7 @@ def _translate_http_chaos(spec: SourceNode, _: str) -> list[TranslatedFault]:
 
 
 def _take_status_code(source: SourceNode, direction: str) -> float | None:
+    """Consume the status code in `code`. Return None if `direction` is `upstream`, which means requests."""
     if direction == "upstream":
         source.report_approximated("requests have no status code, so this has no effect in Chaos Mesh either", "code")
     return source.number("code")
@@ -316,7 +323,7 @@ def _translate_http_rewrite(
 
 
 def _take_headers(source: SourceNode) -> dict[str, str]:
-    """Consume `headers`, which is a list of pairs or a mapping. Multiple values are joined with commas."""
+    """Consume `headers`, which is a list of pairs or a mapping. A header's multiple values are joined with commas."""
     headers = source.take("headers") if isinstance(source.peek("headers"), list) else source.mapping("headers")
     pairs = headers.items() if isinstance(headers, Mapping) else headers or ()
     valid_pairs = [pair for pair in pairs if isinstance(pair, list | tuple) and len(pair) == 2]
@@ -357,7 +364,10 @@ CHAOS_KINDS: Final = (*POD_TRANSLATORS, "PhysicalMachineChaos", *_ALTERNATIVES, 
 
 
 def report_standalone_status_check(source: SourceNode) -> list[dict[str, Any]]:
-    """Report the probe that a standalone StatusCheck would become. It has no faults, so it yields no document."""
+    """Report a standalone StatusCheck as lost, and show the user the equivalent probe.
+
+    A StatusCheck has no faults, so the returned list of documents is always empty.
+    """
     name, _ = take_name_and_namespace(source, "status-check")
     if probe := translate_status_check(source.child("spec"), name):
         source.note_omission(

@@ -1,7 +1,10 @@
 """The translator for Chaos Mesh's PhysicalMachineChaos, whose machines correspond to raftchaos nodes.
 
-The translators for pods also use this module's helpers for rates, stressors and packet correlation. A *placement* is
-the set of step fields that select the targets, here `targetNodes`. Reading a field of a `SourceNode` *consumes* it.
+The translators for pods also use this module's helpers for bandwidth limits, CPU and memory stressors, and netem's
+`correlation` setting.
+
+A *placement* is the set of step fields that select the targets, here `targetNodes`. A *quantity* says how many of the
+matching targets are affected, as a `count` or a `percent`. Reading a field of a `SourceNode` *consumes* (removes) it.
 """
 
 from __future__ import annotations
@@ -35,23 +38,26 @@ def translate_physical_machine_chaos(spec: SourceNode) -> tuple[list[TranslatedF
 def _take_node_placement(spec: SourceNode) -> dict[str, Any]:
     selector = spec.child("selector")
     selector.report_approximated("nodes have no namespaces", "namespaces")
-    # An empty quantity means one target for pods, but all targets for nodes.
+    # `take_quantity` follows the convention for pods, where an empty quantity means one target. In `targetNodes`, an
+    # empty quantity means all targets. The next two lines convert between the conventions.
     quantity = take_quantity(spec, "all") or {"count": 1}
     quantity = {} if quantity == {"percent": 100} else quantity
-    nodes: dict[str, Any] = dict(quantity)
+    node_selection: dict[str, Any] = dict(quantity)
     if machines := selector.mapping("physicalMachines"):
-        nodes["names"] = [
+        node_selection["names"] = [
             str(name)
             for machine_names in machines.values()
             if isinstance(machine_names, list)
             for name in machine_names
         ]
     elif labels := selector.mapping("labelSelectors"):
-        nodes["selector"] = {name: str(value) for name, value in labels.items()}
-    if addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
-        nodes = {**quantity, "names": addresses}
-        spec.note_omission(f"nodes are selected by name, not by address: check the names {', '.join(addresses)}")
-    return {"targetNodes": nodes} if nodes else {}
+        node_selection["selector"] = {name: str(value) for name, value in labels.items()}
+    if names_from_addresses := [slugify(split_host_port(address)[0]) for address in spec.texts("address")]:
+        node_selection = {**quantity, "names": names_from_addresses}
+        spec.note_omission(
+            f"nodes are selected by name, not by address: check the names {', '.join(names_from_addresses)}"
+        )
+    return {"targetNodes": node_selection} if node_selection else {}
 
 
 def report_queue_settings(limit: SourceNode) -> None:
@@ -62,9 +68,9 @@ def report_queue_settings(limit: SourceNode) -> None:
 
 
 def take_rate(limit: SourceNode) -> float:
-    """Consume a bandwidth limit and return it in kilobytes per second.
+    """Consume a bandwidth limit and return it in kilobytes (1000 bytes) per second.
 
-    In Chaos Mesh, `bps` means bytes per second, and a kilobyte is 1024 bytes.
+    In Chaos Mesh, `bps` means bytes per second, and `kbps` means 1024 bytes per second.
     """
     report_queue_settings(limit)
     if str(limit.peek("rate")).lower().endswith("bit"):
@@ -77,7 +83,10 @@ def take_rate(limit: SourceNode) -> float:
 
 
 def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
-    """Return the parameters of memory_pressure for a memory stressor: bytes, or a percentage of the memory limit."""
+    """Return the parameters of the memory_pressure fault for a memory stressor.
+
+    The amount of memory is given either in bytes or as a percentage of the memory limit.
+    """
     memory.ignore(IgnoredField.MEMORY_WORKERS)
     if "size" in memory and not str(memory.peek("size")).endswith("%"):
         return {"bytes": memory.size("size") or 0}
@@ -85,9 +94,10 @@ def memory_pressure_parameters(memory: SourceNode) -> dict[str, Any]:
 
 
 def report_correlation(settings: SourceNode) -> None:
-    """Report that a `correlation` between packets is not carried over.
+    """Report that `correlation` is not carried over.
 
-    Call this before `latency` and `jitter` are consumed.
+    In netem, this setting makes the effect on a packet depend on the effect on the previous packet. This function
+    inspects `latency` and `jitter`, so call it before those fields are consumed.
     """
     if "latency" in settings and not parse_seconds(settings.peek("jitter")):
         settings.report_approximated("a correlation has no effect without jitter", "correlation")
@@ -168,6 +178,7 @@ def _translate_disk_payload(settings: SourceNode) -> list[TranslatedFault]:
 
 
 def _take_directory(settings: SourceNode) -> str:
+    """Consume `path`, which names a file, and return the file's directory."""
     path = settings.text("path", default="/tmp")
     directory = path.rpartition("/")[0] or path
     if directory != path:

@@ -4,7 +4,8 @@ A workflow is a tree of templates that run in series or in parallel. The transla
 template's faults on the experiment's timeline. All times are in seconds since the start of the workflow.
 
 A StatusCheck becomes a *probe*, which is a repeated check of the service's health. Together, the probes form the
-experiment's *steady state*.
+experiment's *steady state*. A probe's `during` field lists the *phases* in which it runs: `before` the faults, during
+the faults (`chaos`), or `after` them.
 """
 
 from __future__ import annotations
@@ -49,18 +50,18 @@ def translate_schedule(source: SourceNode) -> list[dict[str, Any]]:
 
 def _add_workflow(experiment: ExperimentBuilder, spec: SourceNode, namespace: str) -> None:
     templates = {str(template.peek("name")): template for template in spec.children("templates")}
-    workflow = _WorkflowWalker(experiment, spec, templates, namespace)
-    workflow.visit(spec.text("entry"), 0.0, None, 0)
-    workflow.assign_probe_phases()
+    walker = _WorkflowWalker(experiment, spec, templates, namespace)
+    walker.visit(spec.text("entry"), 0.0, None, 0)
+    walker.assign_probe_phases()
     for name, template in templates.items():
-        if "name" in template:  # Visiting a template removes its `name` field, so this one was never visited.
+        if "name" in template:  # A visit removes the `name` field, so this template was never visited.
             template.report_lost(f"the template {name} is never run, so it was not imported")
 
 
 def _field_name_for_kind(kind: str) -> str:
-    """Return the name of the field that holds a kind's spec: `networkChaos`, `ioChaos` or `jvmChaos`."""
+    """Return the name of the field that holds the spec for a kind of resource, such as `ioChaos` for `IOChaos`."""
     leading_capital_count = len(kind) - len(kind.lstrip("ABCDEFGHIJKLMNOPQRSTUVWXYZ"))
-    # The last of several leading capitals begins the next word.
+    # In a kind such as `JVMChaos`, the last of the leading capitals begins the next word, and stays uppercase.
     prefix_length = max(1, leading_capital_count - 1)
     return kind[:prefix_length].lower() + kind[prefix_length:]
 
@@ -92,7 +93,7 @@ class _WorkflowWalker:
             self._spec.note_omission(f"the workflow is too long or too deep; it was cut off at {name!r}")
             return start
         template = self._templates[name].fresh_copy()
-        template.take("name")  # The name was used to look up the template.
+        template.take("name")  # Mark the field as used. The template was looked up by this name.
         kind = template.text("templateType", "template_type")
         deadline = template.seconds("deadline", "duration")
         max_seconds = min(filter(None, (deadline, max_seconds)), default=None)
@@ -159,8 +160,9 @@ class _WorkflowWalker:
     def _add_status_check(self, name: str, template: SourceNode, start: float, max_seconds: float | None) -> float:
         """Add a StatusCheck as a probe, and return its duration in seconds.
 
-        An experiment has one steady state for all its faults, so a check that expects a different response to the same
-        request as an earlier check is reported as lost.
+        An experiment has one steady state for all its faults, so its probes must not contradict each other. If an
+        earlier check sends the same request but expects a different response, the new check is omitted and reported to
+        the user.
         """
         template.ignore(IgnoredField.FAILURE_POLICY)
         probe = chaos_mesh.translate_status_check(template.child("statusCheck"), name)
@@ -175,7 +177,8 @@ class _WorkflowWalker:
                 return 0
         self._status_checks.append((template, probe, start))
         self._experiment.steady_state.append(probe)
-        if "during" in probe:  # A check that runs only once takes no time on the timeline.
+        # Only a check that runs once has `during` at this point. Such a check takes no time on the timeline.
+        if "during" in probe:
             return 0
         return max_seconds or 0
 

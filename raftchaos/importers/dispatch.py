@@ -1,4 +1,7 @@
-"""The entry point of the importers: it detects which tool each document was written for, and runs that translator."""
+"""The entry point of the importers, which translate other tools' documents into raftchaos documents.
+
+This module detects which tool each document was written for, and runs the translator for that tool.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.unsupported_formats import migration_advice, unsupported_tool
 
 Translator = Callable[[SourceNode], list[dict[str, Any]]]
-"""A function that consumes a source document and returns the raftchaos documents for it."""
+"""A function that reads another tool's document and returns the equivalent raftchaos documents.
+
+It *consumes* (removes) each field that it reads. The fields that remain are reported to the user as not carried over.
+"""
 
 _CHAOS_MESH_TRANSLATORS: Final[dict[str, Translator]] = {
     "Workflow": chaos_mesh_workflow.translate,
@@ -28,7 +34,7 @@ _MAX_FIELDS_IN_ERROR: Final = 8
 
 @dataclass(slots=True)
 class ImportResult:
-    """The translated documents, and the remarks about everything that was not translated exactly."""
+    """The translated documents, and notes for the user about everything that was not translated exactly."""
 
     documents: list[dict[str, Any]] = field(default_factory=list)
     remarks: Remarks = field(default_factory=Remarks)
@@ -45,43 +51,44 @@ def import_text(text: str, file: str) -> ImportResult:
     """
     import_result = ImportResult()
     sources = parse_source_documents(text, file, import_result.remarks)
-    translators = [(source, _select_translator(source)) for source in sources]
-    if not any(translate for _, translate in translators):
+    sources_with_translators = [(source, _select_translator(source)) for source in sources]
+    if not any(translate for _, translate in sources_with_translators):
         for source in sources:
             if tool := _unsupported_tool(source):
                 violation = UnsupportedFormat(f"{_SUPPORTED_FORMATS}; {migration_advice(tool)}")
                 raise invalid_document_error([Problem(file, ROOT_PATH_TEXT, 1, f"a document for {tool}", violation)])
         kind = sources[0].peek("kind") if sources else None
         if isinstance(kind, str):
-            contents = f"the kind {kind}"
+            content_summary = f"the kind {kind}"
         else:
             field_names = sources[0].remaining_names if sources else []
-            contents = ", ".join(field_names[:_MAX_FIELDS_IN_ERROR])
+            content_summary = ", ".join(field_names[:_MAX_FIELDS_IN_ERROR])
         raise invalid_document_error(
             [
                 Problem(
                     file,
                     ROOT_PATH_TEXT,
                     1,
-                    f"a document with {contents or 'nothing'}",
+                    f"a document with {content_summary or 'nothing'}",
                     InvalidValue(_SUPPORTED_FORMATS),
                 )
             ]
         )
-    for source, translate in translators:
+    for source, translate in sources_with_translators:
         if tool := _unsupported_tool(source):
             source.report_lost(migration_advice(tool))
         elif translate is None:
             source.report_lost(f"{source.text('kind') or 'this document'} is not an experiment")
         else:
             import_result.documents += translate(source)
-        source.take("kind")  # The kind was used to select the translator.
+        source.take("kind")  # Consume the field, which `_select_translator` read without consuming it.
         source.ignore(IgnoredField.RESOURCE)
         source.finish()
     return import_result
 
 
 def _unsupported_tool(source: SourceNode) -> str | None:
+    """Return the tool that a document was written for, if raftchaos recognizes that tool but has no translator."""
     return unsupported_tool({name: source.peek(name) for name in source.remaining_names})
 
 

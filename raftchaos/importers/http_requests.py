@@ -42,7 +42,10 @@ def translate_http_action(action: SourceNode) -> dict[str, Any]:
 
 
 def matching_statuses(is_expected: Callable[[int], object]) -> list[int | str]:
-    """Return the HTTP statuses that satisfy a predicate. A complete class is abbreviated, as in `2xx`."""
+    """Return the HTTP status codes that satisfy a predicate.
+
+    If all codes with the same first digit satisfy it, they are abbreviated to one string, such as `2xx`.
+    """
     codes = [code for code in range(100, 600) if is_expected(code)]
     complete_classes = [digit for digit in range(1, 6) if set(range(100 * digit, 100 * digit + 100)) <= set(codes)]
     return [

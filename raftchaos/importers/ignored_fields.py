@@ -1,7 +1,7 @@
-"""The fields of other tools that importers may ignore.
+"""The fields that may be ignored when another tool's document is translated into a raftchaos experiment.
 
 These fields do not affect which fault is injected, where, for how long, or how the result is evaluated. A translator
-can skip a field without a warning only if it is listed here.
+can skip a field without a warning only if the field is listed here.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ ALL_REMAINING: Final = "*"
 
 
 class IgnoredField(Enum):
-    """A group of ignorable fields. Each value is a pair: why they can be ignored, and their space-separated names."""
+    """A group of ignorable fields.
+
+    Each value is a pair: the reason why the fields can be ignored, and the field names separated by spaces.
+    """
 
     DESCRIPTION = "only a description", "title description tags version contributions extensions"
     LABEL = "only a name", "name"

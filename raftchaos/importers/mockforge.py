@@ -1,13 +1,15 @@
 """The translator for the chaos orchestrations of mockforge.io.
 
 A step of an orchestration either names a scenario and gives its parameters, or contains the chaos configuration of a
-mock server. Such a configuration describes what the server does to requests, and becomes proxy faults.
+mock server. Such a configuration describes what the server does to requests. It is translated into faults that a
+raftchaos proxy injects.
 
 Field names are in camelCase if the orchestration is a Kubernetes resource, and in snake_case if it is a plain file.
 Both are accepted.
 
-`translate` is the entry point. A *placement* is the set of step fields that select the targets, such as `targetPods`.
-Reading a field of a `SourceNode` *consumes* it.
+`translate` is the entry point. A *placement* is the set of step fields that select the targets, such as `targetPods`. A
+*quantity*, such as `{"count": 2}`, says how many of the matching pods are affected. Reading a field of a `SourceNode`
+*consumes* (removes) it.
 """
 
 from __future__ import annotations
@@ -59,11 +61,14 @@ BUILTIN_SCENARIO_CONFIGS: Final[dict[str, dict[str, Any]]] = {
     "peaktraffic": {"rate_limit": {"requests_per_second": 50, "burst_size": 10, "per_endpoint": True}},
     "slowbackend": {"latency": {"fixed_delay_ms": 2000, "jitter_percent": 10}},
 }
-"""The configurations of mockforge.io's built-in scenarios, keyed by the lowercase letters of their names."""
+"""The configurations of mockforge.io's built-in scenarios.
+
+Each key is a scenario's name in lowercase, with everything but letters removed.
+"""
 
 
 def translate_server_config(config: SourceNode) -> list[TranslatedFault]:
-    """Return the faults for a mock server's chaos configuration, or none if it is disabled."""
+    """Return the faults for a mock server's chaos configuration, or an empty list if the configuration is disabled."""
     if not config.flag("enabled", default=True):
         config.report_approximated(_DISABLED_REMARK)
         return []
@@ -100,7 +105,7 @@ def _translate_latency_section(section: SourceNode) -> list[TranslatedFault]:
 
 def _translate_fault_injection_section(section: SourceNode) -> list[TranslatedFault]:
     has_other_faults = any(
-        section.peek(flag) is True for flag in ("connection_errors", "timeout_errors", "partial_responses")
+        section.peek(flag_name) is True for flag_name in ("connection_errors", "timeout_errors", "partial_responses")
     )
     faults: list[TranslatedFault] = []
     if "http_errors" in section or "http_error_probability" in section or not has_other_faults:
@@ -109,13 +114,13 @@ def _translate_fault_injection_section(section: SourceNode) -> list[TranslatedFa
             ("http_error", {"statusCodes": codes, **_probability_parameter(section, "http_error_probability", 0.1)})
         )
     timeout_parameters = {"statusCode": 504, "delayMs": section.number("timeout_ms") or 5000}
-    for flag, type_, parameters, probability_field in (
+    for flag_name, type_, parameters, probability_field in (
         ("connection_errors", "reset_peer", {}, "connection_error_probability"),
         ("timeout_errors", "http_error", timeout_parameters, "timeout_probability"),
         ("partial_responses", "http_modify", {"keepBytes": 1}, "partial_response_probability"),
     ):
         probability = _probability_parameter(section, probability_field, 0.05)
-        if section.flag(flag):
+        if section.flag(flag_name):
             faults.append((type_, {**parameters, **probability}))
     return faults
 
@@ -168,11 +173,15 @@ _SECTION_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFaul
 
 
 def translate(source: SourceNode) -> list[dict[str, Any]]:
-    """Translate an orchestration into an experiment. A standalone scenario becomes a single step."""
+    """Translate an orchestration into an experiment.
+
+    A standalone scenario, which has a `type` instead of `steps`, becomes an experiment with a single step.
+    """
     name, namespace = take_name_and_namespace(source, "")
     spec = source.child("spec") if "spec" in source else source
     _substitute_variables(spec)
-    # The title serves as a fallback for the name and the description, and as the name of a standalone scenario's step.
+    # The title is `spec.name`. It is the fallback for the experiment's name and description. In a standalone scenario,
+    # it also names the step.
     needs_title = not name or "description" not in spec or "type" in spec
     title = spec.text("name") if needs_title else ""
     experiment = ExperimentBuilder(name or title or "orchestration", spec.text("description") or title)
@@ -199,9 +208,9 @@ def translate(source: SourceNode) -> list[dict[str, Any]]:
     )
     is_parallel = spec.flag("parallel")
     start = 0.0
-    placements = _PlacementResolver(services, namespace)
+    placement_resolver = _PlacementResolver(services, namespace)
     for step in spec.children("steps"):
-        end = _add_step(experiment, step, start, placements)
+        end = _add_step(experiment, step, start, placement_resolver)
         start = start if is_parallel else end
     return experiment.build(source)
 
@@ -235,14 +244,21 @@ def _add_hooks(experiment: ExperimentBuilder, spec: SourceNode) -> None:
 
 
 class _PlacementResolver:
-    """A resolver for the targets of steps. A step that names no known service targets all services."""
+    """A resolver that determines the placement of each step.
+
+    `services` holds the orchestration's `targetServices` by name. A step that gives no pod labels and names none of
+    these services targets all of them.
+    """
 
     def __init__(self, services: Mapping[str, SourceNode], namespace: str) -> None:
         self._services = services
         self._namespace = namespace
 
     def resolve(self, parameters: SourceNode, quantity: Mapping[str, int]) -> dict[str, Any]:
-        """Return the step fields that select the targets. The result is empty if the step targets nodes."""
+        """Return the step's placement. It is empty if there are neither pod labels nor services to target.
+
+        With an empty placement, the step targets raftchaos nodes.
+        """
         labels = parameters.take("sourceSelector", "targetPods")
         names = parameters.texts("targets", "services", "affectedServices")
         if labels:
@@ -420,4 +436,4 @@ _SCENARIO_TRANSLATORS: Final[dict[str, Callable[[SourceNode], list[TranslatedFau
     **dict.fromkeys(("podkill", "podchaos", "podrestart"), _translate_pod_kill_scenario),
     "podscale": lambda source: [("scale", {"replicas": source.number("replicas") or 0})],
 }
-"""The translator of each scenario, keyed by the lowercase letters of its name."""
+"""The translator of each scenario. Each key is a scenario's name in lowercase, with everything but letters removed."""

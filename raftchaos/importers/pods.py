@@ -2,7 +2,7 @@
 
 A *placement* is a mapping of such fields, for example `{"targetPods": ...}`. A *quantity* says how many of the matching
 pods are affected: `{"count": n}`, `{"percent": p}`, or an empty mapping for one pod. Reading a field of a `SourceNode`
-*consumes* it.
+*consumes* (removes) it.
 """
 
 from __future__ import annotations
@@ -44,8 +44,9 @@ def take_name_and_namespace(source: SourceNode, default: str) -> tuple[str, str]
 def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str], **quantity: int) -> dict[str, Any]:
     """Return the placement for the pods that have `labels`. Without labels, the placement selects no pod.
 
-    If there are several namespaces or label values, a percentage applies to each of them. A count applies only to the
-    first namespace or value, and the others are reported as not carried over.
+    There may be several namespaces, or several values for a label. If the quantity is a percentage, it applies
+    separately to each namespace and value. Otherwise only the first namespace and each label's first value are kept,
+    and the rest are reported as not carried over.
 
     Args:
         labels: A mapping, or a selector such as `app=shop,tier=web`.
@@ -64,7 +65,7 @@ def pod_placement(source: SourceNode, labels: object, namespaces: str | list[str
 def parse_labels(selector: object) -> dict[str, Any]:
     """Parse a mapping or a selector string into labels. `app in (shop, cart)` yields a list of values.
 
-    The result is empty if the selector has any other kind of requirement.
+    The result is empty if a selector string uses any operator other than `=`, `==` and `in`.
     """
     if isinstance(selector, Mapping):
         return {
@@ -87,7 +88,7 @@ def parse_labels(selector: object) -> dict[str, Any]:
 def take_chaos_mesh_placement(spec: SourceNode, namespace: str) -> dict[str, Any]:
     """Consume the `selector`, `mode` and `value` of a Chaos Mesh resource, and return its placement."""
     selector = spec.child("selector")
-    if "labelSelectors" in spec:  # Authors often indent this field one level too little.
+    if "labelSelectors" in spec:  # Users often put this field next to `selector` instead of inside it.
         selector.put("labelSelectors", spec.take("labelSelectors"))
     field_selectors = selector.child("fieldSelectors")
     if name := field_selectors.text("metadata.name"):
@@ -120,6 +121,7 @@ def _placement_by_name(
             f"only the pods of {namespace} are targeted; add a separate step for {other_namespaces[0]}"
         )
     pod_names = [str(name) for name in (names if isinstance(names, list) else [names])]
+    # When pods are listed by name, an empty quantity means all of them rather than one.
     if quantity == {"percent": 100} or len(pod_names) == 1:
         quantity = {}
     elif not quantity:
@@ -133,7 +135,7 @@ def _placement_by_labels(
     """Return the placement for pods that are selected by pod labels and node labels.
 
     Args:
-        is_complete: False if the source document has further criteria that could not be translated.
+        is_complete: False if the Chaos Mesh selector has other criteria that could not be translated.
     """
     namespaces = selector.texts("namespaces", "namespace") or [namespace]
     node_labels = parse_labels(selector.mapping("nodeSelectors"))
@@ -168,9 +170,10 @@ def take_quantity(spec: SourceNode, default_mode: str) -> dict[str, int]:
 
 
 def percent_quantity(source: SourceNode, percent: float, name: str) -> dict[str, int]:
-    """Return the quantity for a percentage of pods or nodes, and report that its rounding differs.
+    """Return the quantity for a percentage of pods or nodes.
 
-    The report is located at the field `name`.
+    For less than 100 percent, also report that Chaos Mesh rounds the number of targets down, whereas raftchaos rounds
+    it up. The report points to the field `name` of `source`.
     """
     if percent < 100:
         source.note_approximation(
@@ -198,7 +201,8 @@ def _take_labels(selector: SourceNode) -> tuple[dict[str, str], bool]:
         )
         is_complete = False
     for name in [name for name in selector.remaining_names if isinstance(selector.peek(name), str)]:
-        labels[name] = selector.text(name)  # Authors often indent labels one level too little.
+        # Users often put labels next to `labelSelectors` instead of inside it.
+        labels[name] = selector.text(name)
     return labels, is_complete
 
 
@@ -213,14 +217,17 @@ def move_port_to_placement(faults: list[TranslatedFault], placement: Mapping[str
 
 
 def take_remote_endpoints(spec: SourceNode, namespace: str) -> list[dict[str, Any]]:
-    """Return the `hosts` and `ports` parameters of a network fault, with one mapping per port.
+    """Return the parameters that select the remote end of a network fault, as one mapping for each remote port.
 
-    The hosts are the external targets, plus service names that are guessed from the labels of the target pods.
+    Each mapping has the `hosts` and `ports` parameters. The hosts come from `externalTargets` and from `target`, which
+    selects remote pods. raftchaos needs a host name for those pods, so the name of their service is guessed from their
+    labels.
     """
     hosts_by_port: dict[int, list[str]] = {}
     for host, port in map(split_host_port, spec.texts("externalTargets")):
         hosts_by_port.setdefault(port, []).append(host)
     if "target" in spec:
+        # Port 0 stands for all ports.
         host_names = hosts_by_port.setdefault(0, [])
         target = spec.child("target")
         target.expect_value("mode", "all", otherwise="the remote end always includes all of these pods")

@@ -1,8 +1,9 @@
 """Parsing of other tools' YAML and JSON documents, with tracking of which fields a translator has consumed.
 
-A translator reads a document through `SourceNode`, which *consumes* (removes) each field as it is read. Every field
-that remains at the end is reported as *lost* (not carried over), with its line number, so even a field that raftchaos
-does not know is never dropped silently. Such a report is a *remark*. See DESIGN.md.
+A *translator* converts such a *source document* into raftchaos documents. It reads the source document through
+`SourceNode`, which *consumes* (removes) each field as it is read. Every field that remains at the end is reported as
+*lost* (not carried over), with its line number. Thus no field is dropped silently, even if raftchaos does not know it.
+A report about a field is called a *remark*. See DESIGN.md.
 """
 
 from __future__ import annotations
@@ -29,9 +30,12 @@ from raftchaos.model.schema.errors import (
 from raftchaos.model.schema.violations import InvalidSyntax
 
 _MAX_VALUES: Final = 50_000
-"""The most values in one file after its aliases are expanded. A few lines of aliases can expand to billions."""
+"""The maximum number of values in one file, after YAML aliases are expanded.
+
+A few lines of aliases can expand to billions of values.
+"""
 _MAX_CHARACTERS: Final = 16 * limits.MAX_DOCUMENT_BYTES
-"""The most characters in all values of one file, after its aliases are expanded."""
+"""The maximum total length of the strings in one file, after YAML aliases are expanded."""
 
 _BOOLEANS: Final = {"true": True, "false": False}
 T = TypeVar("T")
@@ -66,13 +70,16 @@ class Remarks:
 
 @dataclass(frozen=True, slots=True)
 class DocumentContext:
-    """The YAML tree of a source document, which locates fields by path and records remarks about them."""
+    """The YAML tree of a source document, with methods that locate fields by path and record remarks about them."""
 
     file: str
     node: yaml.Node
     remarks: Remarks
     _children_cache: dict[yaml.Node, dict[str | int, yaml.Node]] = field(default_factory=dict)
-    """The children of each visited node. The cache matters because every item of a long list may get a remark."""
+    """The children of each visited node.
+
+    Without the cache, each remark about an item of a long list would traverse the whole list.
+    """
 
     def report_lost(self, path: Path, text: str) -> None:
         """Record that the value at `path` could not be carried over."""
@@ -110,11 +117,11 @@ class DocumentContext:
 
 
 class SourceNode:
-    """A mapping in a source document whose fields are consumed as a translator reads them.
+    """A mapping in a source document. Its fields are consumed as a translator reads them.
 
-    The typed readers (`text`, `number`, `seconds` and so on) accept several alternative field names and consume the
-    first that has a value. They report a value of the wrong type as lost and treat it as absent. `finish` reports the
-    fields that were never consumed.
+    The typed readers (`text`, `number`, `seconds` and so on) accept several alternative field names, and consume the
+    first field that has a value. If the value has the wrong type, they report the field as lost and treat it as absent.
+    `finish` reports the fields that were never consumed.
     """
 
     def __init__(self, data: object, path: Path, context: DocumentContext) -> None:
@@ -125,6 +132,7 @@ class SourceNode:
         self._children: list[SourceNode] = []
 
     def __contains__(self, name: str) -> bool:
+        """Return whether a field has a non-empty value and has not been consumed."""
         return self._remaining_fields.get(name) not in (None, "", [], {})
 
     @property
@@ -137,9 +145,10 @@ class SourceNode:
         return self._remaining_fields.get(name)
 
     def take(self, *names: str) -> Any:
-        """Consume and return the first non-empty field among `names`, or return None.
+        """Consume the first non-empty field among `names` and return its value, or return None if there is none.
 
-        Alternative fields that are empty or have the same value are consumed too. Those with a different value remain.
+        The other fields in `names` are consumed too if they are empty or have the same value. Those with a different
+        value remain.
         """
         value = next((self._remaining_fields[name] for name in names if name in self), None)
         for name in [name for name in names if name not in self or self._remaining_fields[name] == value]:
@@ -191,9 +200,11 @@ class SourceNode:
         )
 
     def expect_value(self, name: str, *values: object, otherwise: str) -> None:
-        """Consume a field silently if it has one of `values`, which describe what raftchaos does anyway.
+        """Consume the field `name`, and report it as lost unless its value is one of `values`.
 
-        Any other value is reported as lost, with the message `otherwise`.
+        Args:
+            values: The values that match raftchaos's own behavior, and so need no translation.
+            otherwise: The text of the remark for any other value.
         """
         if _comparison_key(self.peek(name)) in map(_comparison_key, values):
             self.take(name)
@@ -231,17 +242,20 @@ class SourceNode:
     def fresh_copy(self) -> SourceNode:
         """Return a copy with all original fields, for a mapping that is translated more than once.
 
-        From then on, unconsumed fields are reported by the copies rather than by this node.
+        This node's own fields are marked as consumed. Each copy reports the fields that remain unconsumed in that copy.
         """
         self._remaining_fields.clear()
         return self._add_child(self._original_fields, self.path)
 
     def put(self, name: str, value: object) -> None:
-        """Set a field whose value is derived from other fields."""
+        """Add or replace a field, so that a translator can read a derived value as if the document contained it."""
         self._remaining_fields[name] = value
 
     def report_lost(self, text: str, *names: str) -> None:
-        """Consume the named fields and report the non-empty ones as lost. Without names, report the whole node."""
+        """Consume the non-empty fields among `names`, and report them as lost.
+
+        If no names are given, consume all fields and report the whole node as lost.
+        """
         self._consume_and_report(self._context.report_lost, text, names)
 
     def report_approximated(self, text: str, *names: str) -> None:
@@ -264,14 +278,17 @@ class SourceNode:
         """Report that some aspect of this node could not be carried over, without consuming a field.
 
         Args:
-            about: The `name` of a mapping anywhere in the document. If there is such a mapping, the remark gets its
-                location instead of this node's.
+            about: A value to search for in the document's `name` fields. If a mapping has this name, the remark points
+                to that mapping instead of this node.
         """
         named_path = self._context.find_by_name(about) if about else ()
         self._context.report_lost(named_path or self.path, text)
 
     def note_approximation(self, text: str, *names: str) -> None:
-        """Report an approximation for the user to check, located at the first of `names`. No field is consumed."""
+        """Report an approximation for the user to check, without consuming a field.
+
+        The remark points to the first field in `names`, or to this node if no names are given.
+        """
         self._context.report_approximated((*self.path, *names[:1]), text)
 
     def ignore(self, *rules: IgnoredField) -> None:
@@ -296,7 +313,8 @@ def parse_source_documents(text: str, file: str, remarks: Remarks) -> list[Sourc
         InvalidDocument: The text is malformed, too deeply nested or too large.
     """
     if text.lstrip()[:1] in ("{", "["):
-        # JSON may be indented with tabs, but YAML may not. JSON strings cannot contain literal tabs.
+        # JSON allows indentation with tabs, but the YAML parser rejects it. Replacing tabs is safe, because JSON
+        # strings cannot contain literal tabs.
         text = text.replace("\t", " ")
     documents: list[SourceNode] = []
     budget = _ExpansionBudget(file)
@@ -326,9 +344,10 @@ def parse_source_documents(text: str, file: str, remarks: Remarks) -> list[Sourc
 
 
 def _split_documents(data: object, context: DocumentContext) -> Iterator[SourceNode]:
-    """Yield the root node of a document, or each item of a `List` as `kubectl get -o yaml` writes it.
+    """Yield the root node of a document. For a Kubernetes `List`, yield a node for each item instead.
 
-    A top-level sequence is wrapped in a mapping, under the empty key.
+    `kubectl get -o yaml` writes such lists. If the document is a YAML sequence, it is wrapped in a mapping whose only
+    key is the empty string.
     """
     if isinstance(data, Mapping) and data.get("kind") == "List" and isinstance(data.get("items"), list):
         yield from (SourceNode(item, ("items", index), context) for index, item in enumerate(data["items"]))

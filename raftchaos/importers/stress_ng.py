@@ -1,4 +1,7 @@
-"""Translation of stress-ng options, as the `stressngStressors` field of Chaos Mesh holds them, into faults."""
+"""Translation of stress-ng's command-line options into faults.
+
+Chaos Mesh stores these options in the field `stressngStressors`.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,10 @@ _LONG_NAMES: Final = {"-c": "--cpu", "-m": "--vm", "-t": "--timeout", "-d": "--h
 _HARMLESS_FLAGS: Final = ("--metrics", "--metrics-brief", "--verify", "-v", "--verbose", "-q", "--quiet", "--vm-keep")
 """Options that take no value and do not change the load."""
 _TRANSLATED_OPTIONS: Final = ("--cpu", "--cpu-load", "--vm", "--vm-bytes", "--hdd", "--timeout")
-"""Options that need no remark. The duration of the step replaces `--timeout`."""
+"""Options that are not reported as untranslated.
+
+`--timeout` is among them because the duration of the experiment's step takes its place.
+"""
 _DEFAULT_VM_BYTES: Final = "256M"
 
 
@@ -56,7 +62,10 @@ def _cpu_parameters(options: dict[str, str]) -> dict[str, Any]:
 
 
 def _memory_parameters(options: dict[str, str]) -> dict[str, Any]:
-    """Return the parameters of memory_pressure. The workers of stress-ng share `--vm-bytes` among them."""
+    """Return the parameters of the memory_pressure fault.
+
+    In stress-ng, `--vm-bytes` is the total for all workers, so the number of workers does not matter.
+    """
     amount = options.get("--vm-bytes", _DEFAULT_VM_BYTES)
     if amount.endswith("%"):
         return {"percent": parse_number(amount.removesuffix("%"))}
