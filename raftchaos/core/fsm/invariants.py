@@ -4,9 +4,9 @@ Tests and simulations check all invariants after every command. A peer checks th
 that it restores.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A run is *granted* when the cluster
-permits it to start, and is *live* while its faults may be active. A *slot* is one node's share of a step, which only
-one run at a time may carry out. An *incarnation* is one start of a node, and a *halt* is an emergency stop of all
-faults.
+permits it to start. It is *live* while its faults may be active, and *open* until it has ended. A *slot* is the work
+that one node does for a step. A slot has at most one open run. An *incarnation* is one start of a node, and a *halt* is
+an emergency stop of all faults.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def check_integrity(state: ClusterState) -> list[str]:
 
 
 def _check_keys(state: ClusterState) -> Iterator[str]:
-    tables: Iterable[tuple[str, dict[object, object]]] = (
+    ids_by_kind: Iterable[tuple[str, dict[object, object]]] = (
         ("node", {key: node.name for key, node in state.nodes.items()}),
         ("task", {key: task.id for key, task in state.tasks.items()}),
         ("run", {key: run.id for key, run in state.runs.items()}),
@@ -53,9 +53,11 @@ def _check_keys(state: ClusterState) -> Iterator[str]:
         ("schedule", {key: schedule.name for key, schedule in state.schedules.items()}),
         ("freeze", {key: freeze.id for key, freeze in state.freezes.items()}),
     )
-    for kind, table in tables:
+    for kind, id_by_key in ids_by_kind:
         yield from (
-            f"the {kind} {own_id} is stored under the key {key}" for key, own_id in table.items() if key != own_id
+            f"the {kind} {record_id} is stored under the key {key}"
+            for key, record_id in id_by_key.items()
+            if key != record_id
         )
     if state.access.signer and state.access.signer not in state.access.authorities:
         yield "the signing CA is not trusted"
@@ -104,13 +106,13 @@ def _check_live_runs(state: ClusterState) -> Iterator[str]:
 def _check_blast_radius(state: ClusterState) -> Iterator[str]:
     """Check the limits on simultaneous faults (guarantees G5 and G7 of `docs/guarantees.md`).
 
-    A sequential task has faults on at most one node. No two runs inject the same fault into one target. No task's limit
-    on nodes or pods is exceeded. A task's limits are checked only while the task has faults of its own, because a
-    waiting task affects nothing.
+    A sequential task has faults on at most one node. No two runs inject the same fault into one target. The number of
+    affected nodes and pods in the whole cluster stays within each task's limits. A task's limits are checked only while
+    the task has faults of its own, because a waiting task affects nothing.
     """
     runs = runs_in_blast_radius(state)
     affected_nodes = nodes_of(runs)
-    pods = pods_of(state, runs)
+    affected_pods = pods_of(state, runs)
     for key in sorted(state.tasks):
         task = state.tasks[key]
         task_runs = [run for run in runs if run.id.task == key]
@@ -118,16 +120,16 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
         if task.status is TaskStatus.RUNNING and has_started and len(affected_nodes) > task.max_nodes:
             yield f"{len(affected_nodes)} nodes have faults, but the task {key} allows {task.max_nodes}"
         max_pods = task.orchestration.limits.max_pods
-        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(pods) > max_pods:
-            yield f"{len(pods)} pods have faults, but the task {key} allows {max_pods}"
+        if max_pods is not None and task.status is TaskStatus.RUNNING and has_started and len(affected_pods) > max_pods:
+            yield f"{len(affected_pods)} pods have faults, but the task {key} allows {max_pods}"
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and len(nodes_of(task_runs)) > 1:
             yield f"the sequential task {key} is on several nodes at once: {sorted(nodes_of(task_runs))}"
     run_by_injection: dict[tuple[str, str, str], str] = {}
     for run in sorted(runs, key=lambda run: run.id):
         for target, fault in product(run.targets, sorted(fault_keys(state, run))):
-            first_run = run_by_injection.setdefault((run.node, target, fault), str(run.id))
-            if first_run != str(run.id):
-                yield f"both {first_run} and {run.id} inject {fault} into {target} of {run.node}"
+            first_run_id = run_by_injection.setdefault((run.node, target, fault), str(run.id))
+            if first_run_id != str(run.id):
+                yield f"both {first_run_id} and {run.id} inject {fault} into {target} of {run.node}"
 
 
 def _check_tasks(state: ClusterState) -> Iterator[str]:
@@ -180,6 +182,7 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("forgotten tasks", len(state.retired_task_hashes), limits.MAX_RETIRED_TASK_IDS),
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
         ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
+        # Expired tokens are kept too, up to the same limit as unexpired ones.
         ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
         ("join tokens", len(state.access.join_tokens), 2 * limits.MAX_JOIN_TOKENS),
         ("trusted CAs", len(state.access.authorities), 2),

@@ -11,16 +11,21 @@ from raftchaos.clock import Clock
 from raftchaos.core.fsm.machine import ReplicatedState
 
 MAX_DRIFT_SECONDS: Final = 1.0
-"""If the wall clock deviates from the expected time by more than this, it is assumed to have been adjusted."""
+"""The largest tolerated difference between the system clock and the time predicted from the boot clock.
+
+A larger difference is taken to mean that the system clock was adjusted.
+"""
 
 
 class LogClock:
-    """A wall clock that ignores adjustments of the system clock during a task, and advances with CLOCK_BOOTTIME.
+    """A wall clock that advances with the boot clock (CLOCK_BOOTTIME) if the system clock is adjusted during a task.
 
-    Deadlines, delays and timeouts are compared with timestamps in the log. If the wall clock jumped hours ahead for a
-    few seconds, every task would miss its deadline. Every peer therefore tracks the leader's log time. A peer that
-    becomes the leader continues from the tracked time, or from the newest timestamp in the log if that is later. Once
-    all tasks have finished, the system's wall clock is used again.
+    Deadlines, delays and timeouts are compared with timestamps in the log. If the system clock jumped hours ahead for a
+    few seconds, every task would miss its deadline. Log time ignores such jumps.
+
+    Every peer tracks the leader's log time, so that a change of leader causes no jump either. A new leader continues
+    from the tracked time, or from the newest timestamp in the log if that is later. Once all tasks have finished, the
+    system clock is used again.
     """
 
     def __init__(self, clock: Clock, machine: ReplicatedState) -> None:
@@ -37,8 +42,8 @@ class LogClock:
         if self._machine.state.tasks:
             if self._boot_offset is not None and abs(now - boot_seconds - self._boot_offset) > MAX_DRIFT_SECONDS:
                 now = boot_seconds + self._boot_offset
-            # Never go back before the newest timestamp in the log. The extra half millisecond keeps rounding from doing
-            # so.
+            # Never return a time earlier than the newest timestamp in the log. The extra half millisecond guards
+            # against rounding errors when the result is converted back to milliseconds.
             now = max(now, (self._machine.wall_ms + 0.5) / 1000)
         self._boot_offset = now - boot_seconds
         return now

@@ -1,8 +1,9 @@
-"""The replicated state machine: it decodes committed Raft entries, deduplicates and applies them, and publishes the
-state.
+"""The replicated state machine, which applies committed Raft entries and publishes the resulting state.
+
+Each entry is decoded into a command, and repeated requests are deduplicated.
 
 A *task* is an accepted experiment, and a *halt* is an emergency stop of all faults. A *checkpoint* is a hash of the
-state at some log index, which peers compare to detect that their states have diverged.
+state at some log index. Peers compare checkpoints to detect whether their states have diverged.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from raftchaos.hints import HINT_KEYS
 MAX_INTERNAL_ERRORS = 100
 """The number of messages about internal errors that are kept."""
 MIN_CHECKPOINT_INTERVAL = 16
-"""The number of entries between two checkpoints of a small state."""
+"""The smallest number of log entries between two checkpoints. A large state uses a longer interval."""
 
 
 class ReplicatedState:
@@ -42,7 +43,7 @@ class ReplicatedState:
         self.state = ClusterState()
         """The state after `applied_index`."""
         self.previous_state = self.state
-        """The state before the last command, which still contains any task that the command ended."""
+        """The state before the last command. If that command ended a task, this state still contains the task."""
         self.applied_index = 0
         """The index of the last entry that was applied, or that the restored snapshot includes."""
         self.events = EventLog()
@@ -53,8 +54,8 @@ class ReplicatedState:
         self.incompatibility_reason = ""
         """The reason why this peer cannot continue, or an empty string.
 
-        It is set when the log contains a command from a newer release. Applying later entries would make this replica
-        diverge, so nothing more is applied, and the peer exits with this message.
+        It is set when the log contains a command from a newer release. Skipping that command would make this peer's
+        state diverge, so nothing more is applied, and the peer exits with this message.
         """
         self.internal_errors: deque[str] = deque(maxlen=MAX_INTERNAL_ERRORS)
         """Messages about internal errors (bugs in raftchaos), oldest first, for the peer to log and count."""
@@ -139,13 +140,17 @@ class ReplicatedState:
         return digest
 
     def _update_checkpoint(self, index: int) -> None:
-        """Take a checkpoint if one is due. The state must be unchanged from `applied_index` through `index`."""
+        """Take a checkpoint if one is due at or before the log index `index`.
+
+        The caller must ensure that no entry after `applied_index`, up to and including `index`, changes the state.
+        """
         previous_index, _ = self.checkpoint
         if index < previous_index + MIN_CHECKPOINT_INTERVAL:
             return
         state = self.state
         record_count = len(state.nodes) + len(state.tasks) + len(state.runs) + len(state.finished_tasks)
-        # The interval is a power of two, so that even peers with different states share some checkpoints.
+        # The interval is a power of two, so that peers with different intervals still have some checkpoint indexes in
+        # common.
         interval = max(MIN_CHECKPOINT_INTERVAL, 1 << record_count.bit_length())
         checkpoint_index = index - index % interval
         if checkpoint_index >= max(self.applied_index, previous_index + 1):
@@ -157,10 +162,11 @@ class ReplicatedState:
         try:
             outcome = apply(self.state, command, context)
         except Exception as error:
-            # This is a bug in a handler, and every replica hits it. All replicas therefore keep their state and return
-            # the same result. Raising the error would crash them one by one, and again after each restart.
+            # This is a bug in a command handler, so every peer hits it. All peers keep their state and return the same
+            # result. Raising the error would crash them one by one, and again after each restart.
             if isinstance(error, MemoryError | RecursionError):
-                raise  # Other replicas may not hit these errors, so continuing would make this replica diverge.
+                # Other peers may not hit these errors, so continuing would make this peer's state diverge.
+                raise
             message = f"applying {command.kind} at {entry.index} raised {type(error).__name__}: {error}"
             self.internal_errors.append(message)
             outcome = ApplyOutcome(
@@ -188,14 +194,16 @@ class ReplicatedState:
 def _handler_deduplicates(command: Command, cached_result: CommandResult) -> bool:
     """Return whether a repeated command is passed to its handler instead of being answered from the cache.
 
-    This applies to an accepted submission, whose handler compares the experiment with that of the existing task.
+    This is true only for a task submission that was accepted before. Its handler checks whether the resubmitted
+    experiment matches the existing task.
     """
     return isinstance(command, SubmitTask) and bool(cached_result["ok"])
 
 
 def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
-    """Return whether the log already had this halt. Duplicates are normal, since every peer proposes a halt that it
-    obeys.
+    """Return whether the command repeats a halt that is already in effect (`existing`) or has been lifted (`lifted`).
+
+    Duplicates are normal, because every peer that obeys a halt also proposes that halt to the log.
     """
     return isinstance(command, Halt) and bool(result.get("existing") or result.get("lifted"))
 
@@ -203,8 +211,8 @@ def _is_duplicate_halt(command: Command, result: CommandResult) -> bool:
 def _repeated_result(command: Command, cached_result: CommandResult) -> CommandResult:
     """Return the result for a repeated request.
 
-    If the request is a submission that was refused, the result also says that the task ID cannot be reused. The
-    original reason alone could mislead, because it may no longer apply.
+    A task submission reaches this function only if it was refused before. Its result also says that the task ID cannot
+    be reused, because the original reason for the refusal may no longer apply and could mislead on its own.
     """
     if not isinstance(command, SubmitTask):
         return {**cached_result, "repeated": True}

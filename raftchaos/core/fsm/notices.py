@@ -1,4 +1,8 @@
-"""Notices: messages for external receivers, which the replicated state keeps until they are delivered."""
+"""Notices: notifications for receivers outside the cluster. The replicated state keeps each until it is delivered.
+
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task ends with a *verdict*, such as
+passed or failed. A *halt* is an emergency stop of all faults.
+"""
 
 from __future__ import annotations
 
@@ -25,23 +29,28 @@ class Notice(Record, frozen=True):
     """A message about an event that receivers must not miss."""
 
     id: Annotated[str, Meta(pattern=r"^\d+-\d+$")]
-    """The log index and number of the event, which are the same under every leader."""
+    """The event's ID as "INDEX-NUMBER": the index of its log entry, and its number among that entry's events.
+
+    The ID does not change when the leader does.
+    """
     kind: str
+    """The value of a `NoticeKind`."""
     wall_ms: Count
+    """The time of the event, in milliseconds since the Unix epoch."""
     task: str
     run: str
     node: str
     status: str
-    """The status of the run or task, or empty for a halt."""
+    """The new status of the run or task, or empty for a halt."""
     verdict: str
     reason: str
     """The reason for a halt, or the error of a failed revert. Empty for a verdict."""
     caller_name: str
-    """The name of the caller that caused the event, or empty if a peer did."""
+    """The name of the API caller that caused the event, or empty if the cluster itself caused it."""
     pending_receivers: tuple[str, ...]
     """The sorted names of the receivers that are not known to have received the notice."""
     explanation: Explanation = Explanation()
-    """The reasons for a verdict, which are worded on delivery. Empty for other kinds of notices."""
+    """The structured reasons for a verdict, which are turned into text on delivery. Empty for other notices."""
 
     @property
     def position(self) -> tuple[int, int]:

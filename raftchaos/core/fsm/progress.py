@@ -1,16 +1,19 @@
 """The progress of a task (an accepted experiment), derived from its runs. A *run* is one step of the task on one node.
 
-A *slot* is one node's share of a step. One run at a time carries out a slot, and the successive runs of a slot are its
-*attempts*. A task may repeat its steps, and each such *iteration* has its own slots. The number of slots depends on the
-task's coordination mode:
+A *slot* is the work that one node does for a step. A slot has at most one unfinished run, and the successive runs of a
+slot are its *attempts*. A task may repeat its steps, and each such *iteration* has its own slots. The number of slots
+depends on the task's coordination mode:
 
 - In the modes `parallel` and `sequential`, a step has one slot for each target node.
 - In the mode `leaderAssigned`, a step has a single slot.
-- In the mode `peerToPeer`, a step has as many slots as it needs nodes.
+- In the mode `peerToPeer`, a step has one slot for each of the nodes that it requires.
 
-A run is *cut short* if the task is paused or the run's target is replaced. The next attempt gets the remaining time. A
-run is *lost* if its node fails or never requests it. A *one-shot* fault, such as killing a process, cannot be
-reverted. An *exploration* is a task that searches for sets of faults that break a service.
+The leader plans a run, and a node then *requests* permission to start it. A run is *lost* if its node fails or never
+requests it. A run is *cut short* if the task is paused or the targeted process or pod is replaced. The attempt that
+follows a cut-short run lasts for the remaining time.
+
+A *one-shot* fault, such as killing a process, cannot be reverted. An *exploration* is a task that searches for sets of
+faults that break a service.
 """
 
 from __future__ import annotations
@@ -44,10 +47,10 @@ class SlotState(StrEnum):
     OPEN = "open"
     """The last attempt has not ended."""
     RETRY_PENDING = "again"
-    """Another attempt will follow. The last one was cut short, or it was lost or failed and retries remain."""
+    """Another attempt will follow, because the last one was cut short, or was lost or failed with retries left."""
     SUCCEEDED = "succeeded"
     FAILED = "failed"
-    """The fault itself failed, and no attempt will follow."""
+    """The fault could not be injected or reverted, and no attempt will follow."""
     LOST = "lost"
     """The node was lost, or no node requested the run in time."""
     SKIPPED = "skipped"
@@ -57,6 +60,7 @@ class SlotState(StrEnum):
 
 
 _STATE_BY_REASON: Final = {
+    # In a search for the breaking point of a service, breaking the service counts as success.
     run_reasons.STAGE_BROKE_SERVICE: SlotState.SUCCEEDED,
     run_reasons.CONDITION_FALSE: SlotState.OMITTED,
 }
@@ -72,7 +76,10 @@ def nodes_per_step(task: Task) -> int:
 
 
 def slots(task: Task, step: int, iteration: int = 1) -> tuple[str, ...]:
-    """Return the names of a step's slots in an iteration, in planning order."""
+    """Return the names of a step's slots in an iteration, in planning order.
+
+    A slot's name is an empty string in leaderAssigned, a number in peerToPeer, and otherwise the name of its node.
+    """
     mode = task.orchestration.mode
     if mode is CoordinationMode.LEADER_ASSIGNED:
         return ("",)
@@ -111,6 +118,7 @@ class Progress:
     def __init__(self, task: Task, runs: Iterable[Run]) -> None:
         self.task = task
         self.runs = sorted(runs, key=lambda run: run.id)
+        # `pods_iteration` is the iteration for which the pods were last looked up. It may have no runs yet.
         self.iteration = max((task.pods_iteration, *(run.id.iteration for run in self.runs)))
         self._slots: dict[tuple[int, int, str], list[Run]] = {}
         for run in sorted(self.runs, key=lambda run: run.id.attempt):
@@ -127,6 +135,7 @@ class Progress:
         """The stage that a rollout has reached, or None if the task is not a rollout or has not begun.
 
         A *rollout* is a task that extends its faults to more nodes in stages, with one iteration per stage.
+        `Task.first_stages` holds the stage at which each target node joins, and is empty for other tasks.
         """
         if not self.task.first_stages or not self.runs:
             return None
@@ -134,7 +143,7 @@ class Progress:
 
     @property
     def started_slots(self) -> Iterable[tuple[int, str]]:
-        """The step and name of each slot that has a run."""
+        """The step index and the slot name of each slot that has a run."""
         return [(step, slot) for iteration, step, slot in self._slots if iteration == self.iteration]
 
     def attempts(self, step: int, slot: str) -> Sequence[Run]:
@@ -165,13 +174,15 @@ class Progress:
             attempt = attempts[-1].id.attempt + 1 if attempts else 1
         full_duration_seconds = task.orchestration.steps[step].duration_seconds
         if not attempts and task.orchestration.mode is CoordinationMode.PARALLEL:
-            # All nodes begin a step together. A node starts late only if pods moved to it during the step, so it gets
-            # just the remaining time.
+            # All nodes begin a step together. A node starts late only if pods moved to that node during the step, so
+            # its run lasts only for the step's remaining time.
             step_runs = [run for run in self.runs if (run.id.iteration, run.id.step) == (self.iteration, step)]
             cut_short_runs = [run for run in step_runs if run.reason in run_reasons.RESUMABLE]
             if cut_short_runs:
                 latest_run = max(cut_short_runs, key=lambda run: run.ended_ms)
                 full_duration_seconds = max(seconds_left(latest_run), MIN_REMAINING_SECONDS)
+        # `survival` says whether the service survived the step. An exploration repeats a step in full if the first
+        # attempt was disturbed, for example by a lost node.
         was_evaluated = bool(attempts) and attempts[-1].survival is not None
         repeats_fault_set = was_evaluated and step == task.exploration_progress.repeated_step
         duration_seconds = (
@@ -180,7 +191,10 @@ class Progress:
         return RunId(task.id, self.iteration, step, node, attempt), duration_seconds
 
     def due_ms(self, step: int, slot: str) -> int:
-        """Return the earliest time of a slot's next attempt, with exponential backoff after failures."""
+        """Return the earliest time of a slot's next attempt, or 0 if there is no need to wait.
+
+        Failed attempts are retried with exponential backoff.
+        """
         attempts = self.attempts(step, slot)
         if not attempts or attempts[-1].status is not RunStatus.FAILED:
             return 0
@@ -210,8 +224,8 @@ class Progress:
     def pods_after_replacement(self, step: int, current_pods: Sequence[Pod]) -> tuple[Pod, ...]:
         """Return the pods that a step should target, given the pods that exist now.
 
-        The number of pods never grows. A node keeps its old pods if the step is running or has ended there, so that
-        replacing a pod does not cause the step to be repeated.
+        The number of pods never grows. On a node where the step is running or has ended, the step keeps its previous
+        pods, so that replacing a pod does not cause the step to be repeated.
         """
         previous_pods = self.task.orchestration.steps[step].pods
         retained_pods = [
@@ -235,7 +249,7 @@ class Progress:
 
     @property
     def for_next_runs(self) -> Progress:
-        """A view of the same task for the iteration to which its next runs belong."""
+        """A view of this task's next iteration if the current one is over and another follows, and otherwise `self`."""
         iteration_is_over = all(map(self.is_over, range(len(self.task.orchestration.steps))))
         return (
             self.for_iteration(self.iteration + 1)
@@ -312,13 +326,15 @@ def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[R
 def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a slot in an exploration that tries one set of faults per step.
 
-    The faults of a set must be active together, so a lost run is repeated only if the step's other runs are too.
+    The faults of a set must be active together. A lost run is therefore never retried on its own, but only when the
+    whole step is repeated.
     """
     state = _ordinary_slot_state(task, step, attempts)
     if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
         return state
     last_run = attempts[-1]
     exploration_is_over = bool(task.exploration_progress.end_reason)
+    # `survival` says whether the service survived the step.
     was_evaluated = last_run.survival is not None
     if was_evaluated and last_run.id.step == task.exploration_progress.repeated_step and not exploration_is_over:
         return SlotState.RETRY_PENDING
@@ -340,9 +356,10 @@ def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:
 
 
 def may_have_happened(step: ResolvedStep, run: Run) -> bool:
-    """Return whether a run of a one-shot step was allowed to start, but lost its node before it reported a result.
+    """Return whether a one-shot fault may have taken effect without being reported.
 
-    Such a run may have taken effect, so it is never repeated.
+    This is the case if the run was allowed to start, but its node failed or restarted before reporting a result. Such a
+    run is never repeated.
     """
     node_was_lost = run.reason in (run_reasons.NODE_FAILED, run_reasons.PEER_RESTARTED)
     return step.one_shot and run.status is RunStatus.INTERRUPTED and node_was_lost
@@ -358,12 +375,13 @@ def seconds_left(run: Run) -> float:
 def next_duration(attempts: Sequence[Run], full_duration: float) -> float:
     """Return the duration of the next attempt in seconds.
 
-    After a run that was cut short, this is the remaining time. After any other run, it is that run's duration.
+    The first attempt lasts for `full_duration`. If the previous attempt was cut short, the next one lasts for the
+    remaining time. Otherwise it has the same planned duration as the previous attempt.
     """
     if not attempts:
         return full_duration
-    last = attempts[-1]
-    return seconds_left(last) if last.reason in run_reasons.RESUMABLE else last.duration_seconds
+    last_run = attempts[-1]
+    return seconds_left(last_run) if last_run.reason in run_reasons.RESUMABLE else last_run.duration_seconds
 
 
 def _skip_counts_as_lost(task: Task, run: Run) -> bool:
@@ -376,7 +394,7 @@ def _skip_counts_as_lost(task: Task, run: Run) -> bool:
 def _may_be_reassigned(task: Task, run: Run) -> bool:
     """Return whether another node may repeat a lost run.
 
-    A run that was offered to all nodes and requested by none is not repeated.
+    In peerToPeer, a run is offered to all nodes. If none of them requested the run, it is not repeated.
     """
     mode = task.orchestration.mode
     if mode is CoordinationMode.PEER_TO_PEER:

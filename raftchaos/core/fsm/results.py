@@ -1,4 +1,4 @@
-"""The results of commands, which the state machine returns to the proposer.
+"""The results of commands. The replicated state machine returns each result to the peer that proposed the command.
 
 A result is a plain dict that is identical on every peer. It is either `{"ok": True, ...}`, or a *refusal* with the keys
 `ok` (False), `code`, `error` and optionally a hint. The codes are those of `raftchaos.errors`, plus `STALE_TERM`, which
@@ -59,7 +59,10 @@ def task_not_found(task: str) -> CommandResult:
 
 
 def clip(text: str, max_bytes: int) -> str:
-    """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed."""
+    """Truncate text to `max_bytes` of UTF-8, ending it with an ellipsis if anything was removed.
+
+    Characters that UTF-8 cannot encode (lone surrogates) are replaced by "?".
+    """
     encoded = text.encode("utf-8", "replace")
     if len(encoded) <= max_bytes:
         is_ascii = len(encoded) == len(text)

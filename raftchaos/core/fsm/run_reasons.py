@@ -4,8 +4,7 @@ A *task* is an accepted experiment, and a *run* is one of its steps on one node.
 that decides what each task does next. A *weak spot* is a minimal set of faults that breaks a service. A *one-shot*
 fault, such as killing a process, cannot be reverted.
 
-The values are stored in the replicated state, compared by the planner, and shown to users. Where a value says "it", it
-means the run.
+Each reason is a string that is stored in the replicated state, compared by the planner, and shown to users.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ PAUSED: Final = str(InterruptReason.PAUSE)
 NODE_FAILED: Final = str(InterruptReason.NODE_FAILED)
 """The leader declared the node failed."""
 PEER_RESTARTED: Final = str(InterruptReason.RESTART)
-"""The node's peer restarted."""
+"""The node's raftchaos process restarted."""
 LEASE_EXPIRED: Final = str(InterruptReason.LEASE)
 """The node lost contact with the leader for too long, and reverted its faults as a precaution."""
 CANCELLED: Final = str(InterruptReason.CANCEL)
@@ -32,7 +31,7 @@ DEADLINE_PASSED: Final = str(InterruptReason.DEADLINE)
 STEP_FAILED: Final = str(InterruptReason.STEP_FAILED)
 """A failed step ended the task."""
 STAGE_BROKE_SERVICE: Final = str(InterruptReason.BROKE)
-"""The run was part of a search for the service's breaking point, and the service did not survive it."""
+"""The run was one stage of a search for the fault strength that breaks the service, and the service broke."""
 STEADY_STATE_BREACHED: Final = str(InterruptReason.STEADY_STATE)
 """The service did not keep its steady state (the conditions that a healthy service meets)."""
 UNHEALTHY_BASELINE: Final = str(InterruptReason.UNHEALTHY_BASELINE)
@@ -44,7 +43,7 @@ NODE_DRAINED: Final = statuses.NODE_DRAINED
 NODE_REMOVED: Final = statuses.NODE_REMOVED
 """The node was removed from the cluster."""
 NOT_REQUESTED: Final = statuses.NOT_REQUESTED
-"""No node requested the planned run in time."""
+"""The run was planned, but no node asked to start it in time."""
 TARGET_REPLACED: Final = "something has taken the place of its target"
 """The target process was restarted or the target pod was replaced. The run continues on the new target."""
 TARGET_RECOVERED: Final = "the target is serving again"
@@ -60,14 +59,17 @@ INTERNAL_ERROR: Final = "a bug in raftchaos ended the search; see the leader's l
 NO_TARGET: Final = "it found no target there"
 """The node has nothing that the step's faults could target."""
 CONDITION_FALSE: Final = "the step's condition does not hold"
-"""The step's own condition, or a condition that the step inherited, does not hold."""
+"""The step's `when` condition does not hold. The condition may be shared with other steps."""
 ONE_SHOT_OUTCOME_UNKNOWN: Final = (
     "the fault may have happened, but the peer exited before recording it; it is not repeated"
 )
-"""The peer exited before it could record whether a one-shot fault took effect, so the fault is not repeated."""
+"""The node's raftchaos process exited before recording whether a one-shot fault took effect.
+
+The fault is not repeated.
+"""
 
 COUNTED_AS_LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOT_REQUESTED, NO_TARGET})
-"""If a run is skipped for one of these reasons, its node counts as lost, which can fail the step."""
+"""If a run is skipped for one of these reasons, it is treated as if its node had been lost. This can fail the step."""
 
 
 RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
@@ -82,5 +84,8 @@ _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
 
 
 def for_category(category: ReasonCategory | None) -> str:
-    """Return the reason to record on a task's runs when the planner ends the task with this category of reason."""
+    """Return the reason to record on a task's runs when the planner ends the task.
+
+    `category` classifies why the task ends.
+    """
     return _BY_CATEGORY.get(category, STEP_FAILED)

@@ -1,7 +1,7 @@
 """The snapshot format: encodes the replicated state as bytes, and validates it when decoding.
 
-The encoding is canonical. Equal states give equal bytes on every peer, so their hashes show whether replicas agree.
-Collections are sorted by key unless their order has a meaning.
+The encoding is canonical: equal states give equal bytes on every peer. Peers can therefore compare their states by
+hashing the bytes. Collections are sorted by key unless their order has a meaning.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *halt* is an emergency stop of all
 faults, and a *freeze* is a period during which no task is accepted.
@@ -33,7 +33,7 @@ from raftchaos.records.record import unpack as unpack_record
 
 MAGIC: Final = "raftchaos-state"
 VERSION: Final = 4
-"""The format version of snapshots; see `raftchaos.records.formats` for when to raise it."""
+"""The format version of snapshots; see `raftchaos.records.formats` for when to increment it."""
 
 _Counts = dict[str, Count]
 _CachedResults = Annotated[tuple[CachedResult, ...], Meta(max_length=limits.MAX_DEDUP_REQUESTS)]
@@ -48,7 +48,7 @@ class Snapshot(NamedTuple):
     last_audited_index: int = 0
     """The log index of the newest audit record."""
     wall_ms: int = 0
-    """The timestamp of the newest entry."""
+    """The timestamp of the newest log entry, in milliseconds since the Unix epoch."""
 
 
 class _Header(Struct, frozen=True, array_like=True):
@@ -59,16 +59,23 @@ class _Header(Struct, frozen=True, array_like=True):
 
 
 class _StoredAccess(Record, frozen=True):
+    """The stored layout of `Access`, the access control state."""
+
     tokens: tuple[ApiToken, ...]
     join_tokens: tuple[JoinToken, ...]
     authorities: tuple[TrustedAuthority, ...]
     signer: str
+    """The fingerprint of the CA that signs new certificates."""
     identities: tuple[NodeIdentity, ...]
     revoked_directories: _Counts
+    """The data directory IDs of removed nodes, each with the log index of the removal."""
 
 
 class _StoredSnapshot(Record, frozen=True, array_like=True):
-    """The stored layout of a snapshot. A dict is stored as a tuple of its values, since each value contains its key."""
+    """The stored layout of a snapshot.
+
+    Most dicts of `ClusterState` are stored as tuples of their values, since each value contains its own key.
+    """
 
     magic: str
     version: int
@@ -77,7 +84,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     term: Count
     leader: str
     leader_ms: Count
-    """The time at which the leader announced itself."""
+    """The time at which the leader announced its election in the log."""
     nodes: tuple[Node, ...]
     tasks: tuple[Task, ...]
     runs: tuple[Run, ...]
@@ -86,16 +93,16 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     finished: tuple[bytes, ...]
     """The encoded summaries of the finished tasks."""
     retired_task_hashes: bytes
-    """The concatenated ID hashes of the tasks that were evicted from the history."""
+    """The concatenated ID hashes of old tasks whose summaries were evicted from `finished`."""
     halts: tuple[HaltRecord, ...]
     lifted_halts: tuple[str, ...]
     """The IDs of recently lifted halts."""
     outcome_counts: _Counts
-    """The number of finished tasks by outcome and mode."""
+    """The number of finished tasks by outcome and coordination mode."""
     older_results: _CachedResults
-    """The older generation of the cached request results."""
+    """The older of the two generations of `ResultCache`, which holds the results of recent requests."""
     younger_results: _CachedResults
-    """The younger generation of the cached request results."""
+    """The younger generation of `ResultCache`."""
     access: _StoredAccess
     notices: tuple[Notice, ...]
     """The notifications that have not been delivered yet."""
@@ -120,31 +127,31 @@ def pack(snapshot: Snapshot) -> bytes:
             term=state.term,
             leader=state.leader,
             leader_ms=state.leader_ms,
-            nodes=_values_by_key(state.nodes),
-            tasks=_values_by_key(state.tasks),
-            runs=_values_by_key(state.runs),
-            unreverted=_values_by_key(state.unreverted_runs),
+            nodes=_values_sorted_by_key(state.nodes),
+            tasks=_values_sorted_by_key(state.tasks),
+            runs=_values_sorted_by_key(state.runs),
+            unreverted=_values_sorted_by_key(state.unreverted_runs),
             finished=tuple(state.finished_tasks.values()),
             retired_task_hashes=b"".join(state.retired_task_hashes),
-            halts=_values_by_key(state.halts),
+            halts=_values_sorted_by_key(state.halts),
             lifted_halts=tuple(state.lifted_halts),
             outcome_counts=state.outcome_counts,
             older_results=tuple(older),
             younger_results=tuple(younger),
             access=_StoredAccess(
-                _values_by_key(access.tokens),
-                _values_by_key(access.join_tokens),
+                _values_sorted_by_key(access.tokens),
+                _values_sorted_by_key(access.join_tokens),
                 tuple(access.authorities.values()),
                 access.signer,
-                _values_by_key(access.identities),
+                _values_sorted_by_key(access.identities),
                 access.revoked_directories,
             ),
             notices=tuple(state.notices.values()),
             notices_dropped=state.notices_dropped,
             last_audited_index=snapshot.last_audited_index,
             wall_ms=snapshot.wall_ms,
-            schedules=_values_by_key(state.schedules),
-            freezes=_values_by_key(state.freezes),
+            schedules=_values_sorted_by_key(state.schedules),
+            freezes=_values_sorted_by_key(state.freezes),
         )
     )
 
@@ -189,6 +196,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
     if len(finished_tasks) != len(stored.finished):
         raise ValueError("a finished task occurs twice")
     for _, result in stored.older_results + stored.younger_results:
+        # This raises `ValueError` if a cached result is damaged.
         unpack_record(result, dict)
     state = ClusterState(
         nodes=_index_by("name", stored.nodes),
@@ -220,7 +228,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
     return Snapshot(stored.applied_index, state, requests, stored.last_audited_index, stored.wall_ms)
 
 
-def _values_by_key(table: Mapping[Any, Any]) -> tuple[Any, ...]:
+def _values_sorted_by_key(table: Mapping[Any, Any]) -> tuple[Any, ...]:
     return tuple(table[key] for key in sorted(table))
 
 

@@ -40,11 +40,14 @@ class ClusterState(Struct, frozen=True):
     runs: dict[RunId, Run] = field(default_factory=dict)
     """The runs of unfinished tasks."""
     finished_tasks: dict[str, bytes] = field(default_factory=dict)
-    """The finished tasks, oldest first, each encoded by `raftchaos.core.fsm.task_summary.summarize`."""
-    retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
-    """The hashed IDs of the tasks that were evicted from `finished_tasks`, oldest first.
+    """The summaries of the finished tasks by ID, oldest first.
 
-    They are kept so that these IDs are not reused.
+    Each summary is encoded by `raftchaos.core.fsm.task_summary.summarize`.
+    """
+    retired_task_hashes: dict[bytes, None] = field(default_factory=dict)
+    """The hashed IDs of the tasks that were evicted from `finished_tasks`, as an ordered set with the oldest first.
+
+    The hashes are kept to prevent these IDs from being reused.
     """
     unreverted_runs: dict[RunId, Run] = field(default_factory=dict)
     """The runs whose faults could not be reverted, including runs of finished tasks.
@@ -54,17 +57,17 @@ class ClusterState(Struct, frozen=True):
     """
     halts: dict[str, HaltRecord] = field(default_factory=dict)
     lifted_halts: dict[str, None] = field(default_factory=dict)
-    """The IDs of the most recently lifted halts, oldest first."""
+    """The IDs of the most recently lifted halts, as an ordered set with the oldest first."""
     term: int = 0
-    """The term of the newest leader that has announced itself."""
+    """The Raft term of the most recent leader that has announced its election in the log."""
     leader: str = ""
     leader_ms: int = 0
-    """The time at which that leader announced itself."""
+    """The time of that announcement, in milliseconds since the Unix epoch."""
     schedules: dict[str, Schedule] = field(default_factory=dict)
     freezes: dict[str, Freeze] = field(default_factory=dict)
     """The periods during which no task is accepted, by ID."""
     outcome_counts: dict[str, int] = field(default_factory=dict)
-    """The number of finished tasks by "<verdict or status>/<mode>", for metrics."""
+    """The number of finished tasks, for metrics. Each key has the form "<verdict or status>/<coordination mode>"."""
     access: Access = field(default_factory=Access)
     """The tokens, trusted CAs and revocations."""
     notices: dict[str, Notice] = field(default_factory=dict)
@@ -74,7 +77,7 @@ class ClusterState(Struct, frozen=True):
 
     @property
     def halted(self) -> bool:
-        """Whether a halt is in effect, so that nothing may start."""
+        """Whether a halt is in effect, in which case no task or run may start."""
         return bool(self.halts)
 
     def runs_of(self, task: str) -> list[Run]:

@@ -1,15 +1,16 @@
 """Task records: what each node observed during a task, and how the records are merged into a report.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated check of the
-service's health, and a *sample* holds its results for one short interval. An *objective* is a probe's limit on errors,
-latency or throughput. A *load* is a stream of requests that raftchaos itself sends. Times are in milliseconds since the
-Unix epoch, on the leader's clock.
+service's health, and a *sample* holds the probe's results for one short interval. A *traffic probe* evaluates observed
+traffic instead of sending its own requests. An *objective* is a probe's limit on errors, latency or throughput, and a
+request is *bad* if it counts against an objective. A *load* is a stream of requests that raftchaos itself sends. Times
+are in milliseconds since the Unix epoch, on the leader's clock.
 
 A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
 on all nodes, and records can be added up span by span.
 
-A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies
-before, during and after the faults.
+A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies in
+each of three *periods*: before, during and after the faults.
 """
 
 from __future__ import annotations
@@ -49,43 +50,48 @@ from raftchaos.records.record import Count, Record
 _TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 
 BASELINE_SECONDS: Final = 60
-"""The time before the first fault that is recorded."""
+"""The length of the recorded period before the first fault."""
 MAX_RECORDED_SECONDS: Final = 6 * 3600
-"""The longest time that is recorded. A longer task keeps the most recent part."""
+"""The longest duration that a record covers. For a longer task, only the most recent part is recorded."""
 MAX_LIVE_SECONDS: Final = 900
-"""The longest time that is summarized for a running task. It is shorter because live views refresh often."""
+"""The longest duration that the live report of a running task covers.
+
+It is shorter than `MAX_RECORDED_SECONDS`, because live reports are rebuilt often.
+"""
 _TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
-"""The average delay between the start of a second of traffic and the sample that describes that second."""
+"""The average delay between the start of a one-second interval and a traffic probe's sample for that interval."""
 _RECENT_SPANS: Final = 5
 """The number of most recent spans that make up the period "now" in a live report. A span is usually one second."""
 _MAX_SPANS: Final = 600
 """The largest number of spans in a record, which is as many as a chart can show."""
 _MAX_FAILURES: Final = 20
-"""The number of failures of each probe that a node keeps."""
+"""The largest number of failures that a node records for each probe."""
 _Counts = tuple[tuple[Count, Count], ...]
-"""The number of requests and the number of bad ones, for each objective."""
+"""For each objective, the total number of requests and the number of bad requests."""
 
 
 class RecordedOperation(Record, frozen=True, array_like=True):
     """The totals of an `Operation` in one period of a task."""
 
     phase: TaskPeriod
+    """The period to which the totals belong."""
     proxy: str
     name: str
     requests: Count
     failed: Count
     latencies: tuple[Count, ...]
-    """The packed histogram."""
+    """The latency histogram, in the format of `LogHistogram.pack`."""
 
 
 class TaskOperations:
     """Running totals of the operations of one task on one node.
 
-    Operations are added up as they arrive, because hours of histograms for each name would not fit in memory.
+    Operations are added up as they arrive. Keeping a histogram for every operation and every second would take too much
+    memory for a task that lasts hours.
     """
 
     def __init__(self, before: Iterable[Sequence[Operation]]) -> None:
-        """Start with the operations of each second before the task."""
+        """Initialize the totals. `before` holds one sequence of operations for each second before the task."""
         self._totals: dict[TaskPeriod, list[Operation]] = {
             "before": merge_operations(*before),
             "faults": [],
@@ -93,7 +99,11 @@ class TaskOperations:
         }
 
     def add(self, operations: Sequence[Operation], at_ms: int, runs: Iterable[Run]) -> None:
-        """Add the operations of the second that began at `at_ms`. Gaps between faults count as time under faults."""
+        """Add the operations of the second that began at `at_ms`.
+
+        A gap between two faults belongs to the period "faults". The gap's operations are first counted as "after", and
+        are moved when the next fault begins.
+        """
         by_period = self._totals
         started_runs = [run for run in runs if 0 < run.active_ms < at_ms + 1000]
         if any(not run.ended_ms or run.ended_ms > at_ms for run in started_runs):
@@ -120,12 +130,16 @@ class TaskOperations:
 
 
 def merge_recorded_operations(recorded: Iterable[RecordedOperation]) -> dict[TaskPeriod, tuple[OperationView, ...]]:
-    """Merge the operations of all nodes, busiest first, for each period that had any."""
+    """Merge the operations of all nodes by period, and sort each period's operations with the most requests first.
+
+    Periods without operations are left out.
+    """
     by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in _TASK_PERIODS}
     for stored in recorded:
         latencies = LogHistogram()
         latencies.merge_packed(stored.latencies)
         by_period[stored.phase].append(Operation(stored.proxy, stored.name, stored.requests, stored.failed, latencies))
+    # The inner sort matters because `merge_operations` keeps a limited number of names, in the order given.
     return {
         period: tuple(
             operation.view() for operation in sort_by_requests(merge_operations(sort_by_requests(operations)))
@@ -143,7 +157,7 @@ class TrafficSecond(NamedTuple):
     requests: int
     failed: int
     latencies: bytes
-    """The packed histogram, encoded as msgpack so that hours of them fit in memory."""
+    """The result of `LogHistogram.pack`, encoded as msgpack so that hours of histograms fit in memory."""
     hung: bool = False
     """Whether requests were waiting and none was answered."""
 
@@ -154,8 +168,10 @@ class TrafficSecond(NamedTuple):
         Raises:
             UsageError: If the bucket is invalid.
         """
-        sums = decode_totals(bucket, endpoint)
-        return cls(at_ms, sums.requests, sums.errors, msgspec.msgpack.encode(sums.latencies.pack()), sums.is_hung)
+        totals = decode_totals(bucket, endpoint)
+        return cls(
+            at_ms, totals.requests, totals.errors, msgspec.msgpack.encode(totals.latencies.pack()), totals.is_hung
+        )
 
 
 class SpanGrid(Record, frozen=True, array_like=True):
@@ -170,7 +186,8 @@ class SpanGrid(Record, frozen=True, array_like=True):
     def for_task(cls, task: Task, ended_ms: int, max_seconds: int = MAX_RECORDED_SECONDS) -> Self:
         """Return the spans of a task, covering at most its last `max_seconds`.
 
-        A load starts with the task, so a task with a load has no earlier traffic to cover.
+        The spans normally begin `BASELINE_SECONDS` before the task. If the task has a load, they begin when the task is
+        accepted, because the load sends nothing earlier.
         """
         accepted_ms = task.approved_ms or task.submitted_ms
         if task.orchestration.load:
@@ -200,7 +217,7 @@ class RecordedTraffic(Record, frozen=True, array_like=True):
     requests: Count
     failed: Count
     latencies: tuple[Count, ...]
-    """The packed histogram."""
+    """The latency histogram, in the format of `LogHistogram.pack`."""
     hung: bool = False
     """Whether, during some second of the span, requests were waiting and none was answered."""
 
@@ -220,7 +237,7 @@ class RecordedProbe(Record, frozen=True, array_like=True):
 
     spans: tuple[RecordedSamples, ...]
     failures: tuple[tuple[Count, ProbeFailure], ...]
-    """The first failures, each with its time. A failure that repeats the previous one is left out."""
+    """The earliest failures, each with its time. A failure that repeats the previous one is left out."""
     detected_ms: Count | None
     """The time from the first fault to the first failure after it, if any. Always None for a traffic probe."""
 
@@ -237,11 +254,12 @@ class TaskRecord(Record, frozen=True):
 
     node: str
     version: str
+    """The release of raftchaos that the node runs."""
     traffic: tuple[RecordedTraffic, ...]
     probes: tuple[RecordedProbe, ...]
     """The results of the probes, in the order in which the experiment lists them."""
     task_with_runs: TaskWithRuns | None
-    """The task itself, or None if the record is sent to a peer that already has it."""
+    """The task and its runs, or None if the record is sent to a node that already has them."""
     operations: tuple[RecordedOperation, ...] = ()
 
 
@@ -272,16 +290,21 @@ def build_record(
 
 
 def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:
-    sums: dict[int, tuple[int, int, LogHistogram, bool]] = {}
-    for second in seconds:
-        index = spans.index_of(second.at_ms)
+    totals_by_span: dict[int, tuple[int, int, LogHistogram, bool]] = {}
+    for traffic_second in seconds:
+        index = spans.index_of(traffic_second.at_ms)
         if index is not None:
-            requests, failed, latencies, hung = sums.get(index, (0, 0, LogHistogram(), False))
-            latencies.merge_packed(msgspec.msgpack.decode(second.latencies))
-            sums[index] = requests + second.requests, failed + second.failed, latencies, hung or second.hung
+            requests, failed, latencies, hung = totals_by_span.get(index, (0, 0, LogHistogram(), False))
+            latencies.merge_packed(msgspec.msgpack.decode(traffic_second.latencies))
+            totals_by_span[index] = (
+                requests + traffic_second.requests,
+                failed + traffic_second.failed,
+                latencies,
+                hung or traffic_second.hung,
+            )
     return tuple(
         RecordedTraffic(index, requests, failed, tuple(latencies.pack()), hung)
-        for index, (requests, failed, latencies, hung) in sums.items()
+        for index, (requests, failed, latencies, hung) in totals_by_span.items()
     )
 
 
@@ -310,13 +333,13 @@ def _record_probe(
             if describe_failure(previous_failure) == describe_failure(sample.failure):
                 continue
         failures.append((sample.at_ms, sample.failure))
-    failure_offsets_ms = (
+    detection_delays_ms = (
         sample.at_ms - first_fault_ms
         for sample in samples
         if sample.at_ms >= first_fault_ms and any(bad for _, bad in sample.counts)
     )
-    detected_ms = None if is_traffic_probe else next(failure_offsets_ms, None)
-    recorded_spans = tuple(RecordedSamples(index, *sums) for index, sums in totals_by_span.items())
+    detected_ms = None if is_traffic_probe else next(detection_delays_ms, None)
+    recorded_spans = tuple(RecordedSamples(index, *totals) for index, totals in totals_by_span.items())
     return RecordedProbe(recorded_spans, tuple(failures), detected_ms)
 
 
@@ -356,7 +379,8 @@ def merge_traffic(
             latencies[span.span_index].merge_packed(span.latencies)
             had_waiting_requests[span.span_index] |= span.hung
     is_unanswered_by_span = [
-        waiting and not answered for waiting, answered in zip(had_waiting_requests, requests, strict=True)
+        had_waiting and not answered_count
+        for had_waiting, answered_count in zip(had_waiting_requests, requests, strict=True)
     ]
     is_hung_by_span = _ignore_short_hangs(is_unanswered_by_span, spans.step_ms)
 
@@ -442,20 +466,21 @@ def _merge_probe(spans: SpanGrid, probe: ResolvedProbe, by_node: dict[str, Recor
     request_count = 0
     bad_count = 0
     unknown_count = 0
-    spans_to_hold = 0  # Repeat a result in the following spans until the probe's next sample is due.
-    sums: list[tuple[_Counts, int]] = [((), 0)] * spans.count
+    # A state is repeated in the empty spans that follow it, until the next sample is due.
+    repeats_left = 0
+    totals_by_span: list[tuple[_Counts, int]] = [((), 0)] * spans.count
     for span in (span for recorded in by_node.values() for span in recorded.spans if span.span_index < spans.count):
-        counts, span_unknown = sums[span.span_index]
-        sums[span.span_index] = _add_counts(counts, span.counts), span_unknown + span.unknown
-    for counts, span_unknown in sums:
+        counts, span_unknown_count = totals_by_span[span.span_index]
+        totals_by_span[span.span_index] = _add_counts(counts, span.counts), span_unknown_count + span.unknown
+    for counts, span_unknown_count in totals_by_span:
         request_count += max((requests for requests, _ in counts), default=0)
         bad_count += max((bad_requests for _, bad_requests in counts), default=0)
-        unknown_count += span_unknown
-        state = _span_state(probe, counts, span_unknown, spans.step_ms / 1000)
+        unknown_count += span_unknown_count
+        state = _span_state(probe, counts, span_unknown_count, spans.step_ms / 1000)
         if state is not None:
-            spans_to_hold = int(probe.interval_seconds * 1000) // spans.step_ms
-        elif spans_to_hold:
-            spans_to_hold = spans_to_hold - 1
+            repeats_left = int(probe.interval_seconds * 1000) // spans.step_ms
+        elif repeats_left:
+            repeats_left = repeats_left - 1
             state = states[-1]
         states.append(state)
     failures = [

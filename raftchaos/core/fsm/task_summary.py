@@ -1,11 +1,11 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *effects* of a fault are counters
-of what it did. An *exploration* is a task that tries *candidate* faults to find *weak spots*: minimal sets of faults
-that break a service.
+of what the fault did. For example, `TOUCHED_COUNTER` counts the requests, processes or resources that it affected. An
+*exploration* is a task that tries *candidate* faults to find *weak spots*: minimal sets of faults that break a service.
 
 A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If the full summary is larger, details are dropped in
-the fixed order of `TRIM_STEPS`, and the summary lists the dropped details. The number of nodes with each outcome is
+the fixed order of `TRIM_STEPS`, and the summary names the dropped details. The number of nodes with each outcome is
 always kept.
 """
 
@@ -39,7 +39,7 @@ from raftchaos.records.record import Count, Finite, Record, pack, unpack
 NOT_REACHED: Final = "notReached"
 """The status of a step or node that had no run."""
 _MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body of a response.
-_SHORT_REASON_BYTES: Final = 300  # At this size, all reasons of an evaluation fit into a summary.
+_SHORT_REASON_BYTES: Final = 300  # With each reason cut to this size, a whole evaluation fits into a summary.
 _SHORT_STEP_NAME_BYTES: Final = 24
 _MAX_EFFECT_COUNT: Final = 2**63 - 1
 _MAP_HEADER_MARGIN_BYTES: Final = 8  # The header of an encoded map grows with the number of its items.
@@ -57,7 +57,7 @@ _SUCCESS_STATUSES: Final = (str(RunStatus.SUCCEEDED), str(RunStatus.DONE))
 
 
 class FinishedStep(Record, frozen=True, omit_defaults=True):
-    """The result of a step on all nodes."""
+    """The result of one step, combined over all nodes."""
 
     index: Count
     name: str
@@ -75,7 +75,7 @@ class FinishedStep(Record, frozen=True, omit_defaults=True):
 
 
 class FinishedNode(Record, frozen=True, omit_defaults=True):
-    """The result of a node in all steps."""
+    """The result on one node, combined over all steps."""
 
     outcome: str
     """The worst status of the node's runs; see `worst_status`."""
@@ -102,7 +102,7 @@ class FinishedRun(Record, frozen=True, array_like=True):
 
 
 class FinishedTask(Record, frozen=True, omit_defaults=True):
-    """A finished task, with as many details as fit."""
+    """The summary of a finished task, with as many details as fit within the size limit."""
 
     id: str
     name: str
@@ -116,7 +116,9 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     started_ms: Count
     ended_ms: Count
     max_nodes: Count
+    """The largest number of nodes that were allowed to have faults at the same time."""
     target_count: Count
+    """The number of nodes that the task targeted."""
     steps: tuple[FinishedStep, ...]
     nodes: dict[str, FinishedNode]
     outcomes: dict[str, Count]
@@ -137,10 +139,11 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     exploration: Exploration | None = None
     """The settings of the exploration, if the task was one."""
     findings: Findings = Findings()
+    """The results of the exploration, if the task was one."""
 
     @property
     def reason(self) -> str:
-        """The explanation in one line, as the API and notices give it."""
+        """The explanation as one line of text, as it appears in API responses and notifications."""
         return describe_explanation(self.explanation)
 
     @property
@@ -205,7 +208,8 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         evaluation=evaluation,
         approved_by=task.approved_by,
         exploration=orchestration.explore,
-        # Two fields of the findings matter only while an exploration runs: its saved state and its active global fault.
+        # Clear two fields that matter only while an exploration runs: `memory` is the search algorithm's saved state,
+        # and `turn` is the fault that is currently applied to all requests.
         findings=replace(task.exploration_progress.findings, memory=b"", turn=None),
     )
 
@@ -223,7 +227,7 @@ def decode_summary(data: bytes) -> FinishedTask:
 
 
 def hash_task_id(task_id: str) -> bytes:
-    """Return the hash by which a task's ID is remembered after the task has left the history."""
+    """Return the hash by which a task's ID is remembered after the task's summary has been evicted from the state."""
     return hashlib.sha256(task_id.encode()).digest()[:HASH_BYTES]
 
 
@@ -296,7 +300,7 @@ def _merge_effects(effects: list[Effect]) -> Effect:
     for effect in effects:
         for name in sorted(effect):
             previous = total.get(name, 0)
-            # The time for which a target was unavailable is a maximum. All other counters are sums.
+            # For the time that a target was unavailable, keep the maximum. Add up all other counters.
             if name == AWAY_MS_COUNTER:
                 total[name] = max(previous, effect[name])
             else:
@@ -336,6 +340,7 @@ def _drop_parameters(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_fault_set_results(task: FinishedTask) -> FinishedTask:
+    """Drop an exploration's results for the sets of faults that it tried (`cells`)."""
     return replace(task, findings=replace(task.findings, cells=()))
 
 
@@ -347,20 +352,20 @@ def _drop_other_candidates(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_paired_test_counts(task: FinishedTask) -> FinishedTask:
-    """Drop the request counts that confirmed each weak spot, and all but the first of its endpoints."""
+    """Shorten each weak spot: drop the request counts that confirmed it (`arms`), and keep only its first endpoint."""
     spots = tuple(replace(spot, arms=(), endpoints=spot.endpoints[:1]) for spot in task.findings.weak_spots)
     return replace(task, findings=replace(task.findings, weak_spots=spots))
 
 
 def _limit_weak_spots(task: FinishedTask) -> FinishedTask:
-    """Keep as many of the first weak spots as fit into a summary without steps and nodes."""
+    """Keep the longest prefix of the weak spots that would fit if the summary had no steps and no nodes."""
     assert task.exploration is not None
-    skeleton = replace(task, steps=(), nodes={}, omitted_details=tuple(trim_step.name for trim_step in TRIM_STEPS))
+    base_summary = replace(task, steps=(), nodes={}, omitted_details=tuple(trim_step.name for trim_step in TRIM_STEPS))
     exploration, findings = retention.truncate_findings(task.exploration, task.findings, 0)
     for count in range(1, len(task.findings.weak_spots) + 1):
         next_exploration, next_findings = retention.truncate_findings(task.exploration, task.findings, count)
         if (
-            len(pack(replace(skeleton, exploration=next_exploration, findings=next_findings)))
+            len(pack(replace(base_summary, exploration=next_exploration, findings=next_findings)))
             > limits.MAX_FINISHED_TASK_BYTES
         ):
             break
@@ -390,7 +395,10 @@ def _drop_node_details(task: FinishedTask) -> FinishedTask:
 
 
 def _limit_steps(task: FinishedTask) -> FinishedTask:
-    """Keep as many unsuccessful steps as fit into half of the free space. The nodes get the other half."""
+    """Drop the successful steps, and keep as many of the others as fit into half of the free space.
+
+    The other half is left for the nodes.
+    """
     budget_bytes = (limits.MAX_FINISHED_TASK_BYTES - len(pack(replace(task, steps=(), nodes={})))) // 2
     retained = []
     for step in task.steps:
@@ -404,7 +412,7 @@ def _limit_steps(task: FinishedTask) -> FinishedTask:
 
 
 def _limit_nodes(task: FinishedTask) -> FinishedTask:
-    """Keep as many nodes as fit, preferring those that did not succeed."""
+    """Keep as many nodes as fit, preferring those whose runs failed, were interrupted or were skipped."""
     nodes = task.nodes
     by_priority = sorted(nodes, key=lambda name: (nodes[name].outcome in {*_SUCCESS_STATUSES, NOT_REACHED}, name))
     size_bytes = len(pack(replace(task, nodes={}))) + _MAP_HEADER_MARGIN_BYTES

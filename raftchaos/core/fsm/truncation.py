@@ -1,11 +1,14 @@
-"""Bound the size of reasons (structured explanations of a result) before they enter the replicated state.
+"""Limits the size of reasons before they enter the replicated state.
+
+A *reason* is a struct that explains a result, and its *code* identifies the kind of reason. A *task* is an accepted
+experiment, and a *probe* is a repeated check of a service's health.
 
 Names and error messages make the size of a reason unpredictable, but only a fixed number of bytes is reserved for each
-task. A reason that exceeds its limit first has its strings truncated. If it is still too large, it is replaced by an
-`Abridged` reason, which keeps only its code.
+task. If a reason exceeds its limit, its strings are truncated. If the reason is still too large, it is replaced by an
+`Abridged` reason, which keeps only the code and at most one probe name.
 
-This module runs while commands are applied, so its results must be identical on every peer. It therefore never turns a
-reason into a sentence: another release may word that sentence differently.
+This module runs while Raft commands are applied, so its results must be identical on every peer. It therefore never
+turns a reason into a sentence, because peers that run different releases might word the sentence differently.
 """
 
 from __future__ import annotations
@@ -25,13 +28,13 @@ from raftchaos.records.record import pack
 _MIN_STRING_BYTES: Final = limits.MAX_NAME_LENGTH
 """Strings are never truncated below this size, so that the names of probes, steps and nodes stay intact."""
 _STRING_LIMIT_STEP_BYTES: Final = 32
-"""The amount by which the limit for strings is lowered each time that a reason still does not fit."""
+"""The number of bytes by which `_fit` lowers the maximum string size on each attempt."""
 
 OptionalReason = TypeVar("OptionalReason", bound=AnyReason | None)
 
 
 def abridge_explanation(explanation: Explanation, max_bytes: int = limits.MAX_TASK_REASONS_BYTES) -> Explanation:
-    """Return an explanation whose encoding has at most `max_bytes`.
+    """Return the explanation, shortened so that its encoding takes at most `max_bytes`.
 
     Earlier reasons are more important, so they get the space first. Reasons for which no space remains are dropped.
     """
@@ -47,7 +50,7 @@ def abridge_explanation(explanation: Explanation, max_bytes: int = limits.MAX_TA
 
 
 def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVICE_REASON_BYTES) -> Evaluation:
-    """Return an evaluation in which the encoding of each reason has at most `max_bytes`."""
+    """Return the evaluation, with each reason shortened so that its encoding takes at most `max_bytes`."""
     return replace(
         evaluation,
         recovery_failure=_fit(evaluation.recovery_failure, max_bytes),
@@ -60,7 +63,7 @@ def abridge_evaluation(evaluation: Evaluation, max_bytes: int = limits.MAX_SERVI
 
 
 def _fit(reason: OptionalReason, max_bytes: int) -> OptionalReason | Abridged:
-    """Return the reason with the longest strings that fit into `max_bytes`, or else its `Abridged` form."""
+    """Truncate the reason's strings just enough to fit it into `max_bytes`. If that fails, return an `Abridged`."""
     if reason is None or len(pack(reason)) <= max_bytes:
         return reason
     for max_string_bytes in (*range(max_bytes, _MIN_STRING_BYTES, -_STRING_LIMIT_STEP_BYTES), _MIN_STRING_BYTES):

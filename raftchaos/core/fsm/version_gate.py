@@ -1,10 +1,10 @@
-"""The version gate for rolling upgrades: a peer proposes only commands that every node knows.
+"""The version gate for rolling upgrades: a node proposes only those Raft commands that every node supports.
 
-A peer that encounters a command from a later release has to exit (see `commands.UnknownCommandError`). A newer peer
-therefore holds back new commands until the node registry shows that all nodes have been upgraded.
+A node that encounters a command from a later release has to exit (see `commands.UnknownCommandError`). An upgraded node
+therefore refuses to propose new kinds of commands until the node registry shows that all nodes have been upgraded.
 
-The gate only limits proposals. If a peer with an old release returns or joins after a new command has been committed,
-that peer exits. Its state never diverges.
+The gate only limits proposals. A node with an old release can still join or rejoin after a new kind of command has been
+committed. Such a node exits when it reaches that command, so its state never diverges.
 """
 
 from __future__ import annotations
@@ -21,14 +21,15 @@ _VERSION_PATTERN = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 
 
 def check(command: bytes, nodes: Mapping[str, Node]) -> None:
-    """Check that every registered node knows an encoded command.
+    """Check that every registered node supports an encoded command.
 
-    A node whose release is unknown is assumed to know only the first release's commands.
+    A node whose release is unknown is assumed to support only the first release's commands.
 
     Raises:
         Refused: If a node runs a release that is too old.
     """
     command_type = commands.kind_of(command)
+    # `since` is the release that introduced the command.
     if command_type.since == commands.FIRST_RELEASE:
         return
     outdated_nodes = sorted(

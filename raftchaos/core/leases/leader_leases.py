@@ -1,17 +1,19 @@
 """The leader's side of the lease protocol: a failure detector with fencing, valid for one Raft term.
 
-A *lease* is the time until which a node may keep faults active. The node renews its lease with a *ping*. The leader
+A *lease* permits a node to keep faults active for a limited time. The node renews its lease with a *ping*. The leader
 answers with a *pong* after a *confirmation round*, in which a quorum confirms the leadership. An *incarnation* is one
 start of a node. A *run* is one step of an experiment on one node, and is *live* while its faults may be active.
 
-The leader does not store when leases end. It only records when each node's last *answerable* ping arrived, that is, the
-last ping that could earn a pong. The node's lease ends at most `limits.LEASE_SECONDS` after that ping was sent. The
-node's faults are therefore certain to be reverted `limits.NODE_FAILURE_TIMEOUT` seconds after the ping arrived. The
-leader then issues the command `NodeFailed`, and the node is *fenced*: its pings are not answered until the node itself
-has applied the command.
+The leader does not store when leases end. It only records the arrival time of each node's last *answerable* ping, that
+is, the last ping that was eligible for a pong. The node's lease ends at most `limits.LEASE_SECONDS` after that ping was
+sent. `limits.NODE_FAILURE_TIMEOUT` covers both the lease and the time needed to revert faults. Once that timeout has
+passed since the ping arrived, the node's faults are therefore certain to be reverted. The leader then issues the
+command `NodeFailed`, and the node is *fenced*: its pings are not answered until the node itself has applied the
+command.
 
-A new leader needs no earlier state. Every ping that an earlier leader answered was sent before the latest election, so
-the new leader counts the failure timeout from that election. All times are in seconds of the leader's boot clock.
+A new leader needs no state from its predecessors. Every ping that an earlier leader answered was sent before the latest
+election, so the new leader counts the failure timeout from that election. All times are in seconds of the leader's boot
+clock.
 """
 
 from __future__ import annotations
@@ -30,9 +32,9 @@ from raftchaos.model.state.runs import Run, RunId, RunStatus
 from raftchaos.records.record import Count, PeerMessage, Texts
 
 _PONG_STALL_SECONDS: Final = 6.0
-"""The leader stops answering a node whose pings have acknowledged no new pong for this long."""
+"""The leader stops answering a node if, for this long, the node's pings show that it has received no new pong."""
 _HEALTH_DEBOUNCE_SECONDS: Final = 2.0
-"""The shortest time between two logged changes of a node's health, however fast its problems change."""
+"""The shortest time between two proposals to change a node's health in the Raft log."""
 
 
 class PingVerdict(StrEnum):
@@ -43,13 +45,16 @@ class PingVerdict(StrEnum):
     UNKNOWN = "unknown"
     """No node of this name is registered."""
     FOREIGN = "foreign"
-    """Another incarnation or data directory is registered under the name."""
+    """The name is registered with a different incarnation or data directory than the ping gives."""
     FAILED = "failed"
     """The node is marked as failed. Its pings are answered again once it is active."""
     FENCED = "fenced"
     """The node's `NodeFailed` has been proposed but not applied yet."""
     STALLED = "stalled"
-    """The node pings, but receives no pongs or does not end its runs. The leader lets its lease expire."""
+    """The node still pings, but pongs do not reach it or one of its runs is overdue.
+
+    The leader lets the node's lease expire.
+    """
 
 
 class Ping(PeerMessage, frozen=True):
@@ -75,10 +80,10 @@ class Pong(PeerMessage, frozen=True):
     """The leader's reply to a ping, sent after a quorum has confirmed its leadership."""
 
     seq: Count
-    """The sequence number of the ping."""
+    """The sequence number of the ping that this pong answers."""
     incarnation: Count
     commit_index: Count
-    """The leader's commit index, which the node must apply before the pong takes effect."""
+    """The leader's commit index. The pong takes effect once the node has applied the log up to this index."""
     wall_ms: Count
     """The leader's wall clock."""
 
@@ -100,16 +105,17 @@ class _NodeMonitor:
     answerable_at: float
     """The arrival time of the last answerable ping. Initially, the time at which the leader learned of the node."""
     pong_acknowledged_at: float
-    """When a ping last acknowledged a new pong, or initially when the first ping arrived."""
+    """The arrival time of the last ping that acknowledged a new pong. Initially, that of the first ping."""
     newest_pong: int = 0
     """The sequence number of the newest pong that the node has acknowledged."""
     waiting_seq: int = 0
     """The sequence number of the newest ping that waits for a confirmation round, or 0.
 
-    Older pings are dropped, because they would give shorter leases.
+    Older pings are dropped, because answering them would give the node a lease that ends earlier.
     """
     is_fenced: bool = False
     is_stalled: bool = False
+    """Whether the leader has stopped answering the node; see `PingVerdict.STALLED`."""
     knows_of_failure: bool = False
     """Whether the node is marked as failed, and a ping has shown that the node has applied its `NodeFailed`."""
     has_pinged: bool = False
@@ -124,7 +130,10 @@ class LeaderLeases:
     """Decides which pings may be answered and which nodes have failed. A leader creates one for each term."""
 
     def __init__(self, term: int, elected_at: float) -> None:
-        """Start a term. `elected_at` may be later than the actual election, but must not be earlier."""
+        """Start a term.
+
+        `elected_at` is the time of the election. A later time is also safe, but an earlier one is not.
+        """
         self.term = term
         self._elected_at = elected_at
         self._monitors: dict[str, _NodeMonitor] = {}
@@ -133,7 +142,7 @@ class LeaderLeases:
         self._last_state: ClusterState | None = None
 
     def observe(self, now: float, state: ClusterState) -> None:
-        """Take note of a newly applied state. This is cheap if the state has not changed."""
+        """Update the tracked nodes and runs from a newly applied state. This is cheap if the state has not changed."""
         if state is self._last_state:
             return
         self._last_state = state
@@ -146,19 +155,20 @@ class LeaderLeases:
         }
 
     def on_ping(self, now: float, ping: Ping, node: Node | None) -> PingVerdict:
-        """Record a ping from an authenticated peer. `node` is that peer's record in the latest applied state."""
+        """Record a ping from an authenticated sender. `node` is the sender's record in the latest applied state."""
         if node is None:
             return PingVerdict.UNKNOWN
         if (node.incarnation, node.data_directory_id) != (ping.incarnation, ping.directory):
             return PingVerdict.FOREIGN
         monitor = self._monitors[node.name] = self._monitor_for(now, node)
-        self._note_progress(now, monitor, ping, node)
+        self._detect_lost_pongs(now, monitor, ping, node)
         monitor.has_pinged = True
         monitor.health_problems = _normalize_reasons(ping.health_problems)
         monitor.reverting_runs = frozenset(ping.reverting_runs)
         if not monitor.is_stalled:
             monitor.answerable_at = now
         if node.status is NodeStatus.FAILED:
+            # `failed_index` is the log index of the node's `NodeFailed`.
             if ping.applied_index >= node.failed_index:
                 monitor.is_fenced = monitor.is_stalled = False
                 monitor.knows_of_failure = True
@@ -186,17 +196,21 @@ class LeaderLeases:
         return pings
 
     def filter_answerable(self, pings: Iterable[WaitingPing], state: ClusterState) -> list[WaitingPing]:
-        """Return the pings of a confirmed round that may still be answered, because their nodes have not changed."""
+        """After a successful confirmation round, return those of its pings that may still be answered.
+
+        A ping is left out if its node has meanwhile restarted, failed, been removed, or become fenced or stalled.
+        """
         return [ping for ping in pings if self._may_answer(ping, state.nodes.get(ping.name))]
 
     def due_commands(self, now: float, state: ClusterState) -> list[Command]:
         """Return the commands that change a node's status and should be proposed now, ordered by node name.
 
-        A node is fenced as soon as its `NodeFailed` is returned. It is therefore safe to propose that command late,
-        repeatedly or never. Each command is returned again by later calls until it has been applied.
+        A node is fenced as soon as this method returns a `NodeFailed` for it, so the node cannot renew its lease. It is
+        therefore safe to propose that command late, repeatedly or never. Later calls return each command again until it
+        has been applied.
         """
         self.observe(now, state)
-        self._mark_hanging_nodes(now)
+        self._mark_nodes_with_overdue_runs(now)
         commands: list[Command] = []
         for name, node in sorted(state.nodes.items()):
             command = self._due_command(now, self._monitors[name], node)
@@ -205,10 +219,10 @@ class LeaderLeases:
         return commands
 
     def is_quiet_until(self, until: float, state: ClusterState) -> bool:
-        """Return whether no command can become due before `until`.
+        """Return whether it is certain that no command will become due before `until`.
 
-        A ping from a failed or unhealthy node invalidates the answer. Call this after `due_commands`, with the same
-        state.
+        The result no longer holds once a ping arrives from a failed or unhealthy node. Call this after `due_commands`,
+        with the same state.
         """
         for name, monitor in self._monitors.items():
             status = state.nodes[name].status
@@ -245,7 +259,7 @@ class LeaderLeases:
         return max(self._elected_at, monitor.answerable_at)
 
     @staticmethod
-    def _note_progress(now: float, monitor: _NodeMonitor, ping: Ping, node: Node) -> None:
+    def _detect_lost_pongs(now: float, monitor: _NodeMonitor, ping: Ping, node: Node) -> None:
         """Mark a node as stalled if its pings show that pongs no longer reach it."""
         if not monitor.has_pinged or ping.newest_pong > monitor.newest_pong or node.status is NodeStatus.FAILED:
             monitor.newest_pong = max(monitor.newest_pong, ping.newest_pong)
@@ -253,11 +267,11 @@ class LeaderLeases:
         elif now - monitor.pong_acknowledged_at > _PONG_STALL_SECONDS:
             monitor.is_stalled = True
 
-    def _mark_hanging_nodes(self, now: float) -> None:
-        """Mark as stalled each node that keeps pinging but does not end its runs, so that its lease expires.
+    def _mark_nodes_with_overdue_runs(self, now: float) -> None:
+        """Mark a node as stalled if one of its runs is overdue, so that its lease expires even if it keeps pinging.
 
         A node that is still trying to revert a fault gets extra time to report that the revert failed. If the node were
-        declared failed before that report, its run would count as merely interrupted although the fault is still
+        declared failed before that report, its run would be recorded as merely interrupted although the fault is still
         active.
         """
         for run, since in self._live_runs.values():
@@ -285,12 +299,12 @@ class LeaderLeases:
             monitor.is_fenced = True
             monitor.waiting_seq = 0
             return NodeFailed(self.term, node.name, node.incarnation)
-        logged_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
+        committed_problems = node.reasons if node.status is NodeStatus.DEGRADED else ()
         debounce_elapsed = now - monitor.health_proposed_at >= _HEALTH_DEBOUNCE_SECONDS
         if (
             monitor.has_pinged
             and not monitor.is_stalled
-            and monitor.health_problems != logged_problems
+            and monitor.health_problems != committed_problems
             and debounce_elapsed
         ):
             monitor.health_proposed_at = now

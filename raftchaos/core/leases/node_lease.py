@@ -1,9 +1,10 @@
 """The node's side of the lease protocol, in which only contact with a quorum renews the lease.
 
-A *lease* is the time until which the node may keep faults active. The node sends *pings* to the leader and records when
-it sent each one. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived. No leader
-may declare the node failed until that ping is `limits.NODE_FAILURE_TIMEOUT` seconds old. The node may therefore keep
-faults active until the ping is `limits.LEASE_SECONDS` old, and then has `limits.REVERT_BUDGET` seconds to revert them.
+A *lease* permits the node to keep faults active for a limited time. The node sends *pings* to the leader and records
+when it sent each one. The leader's reply, a *pong*, proves that the leader had a quorum after the ping arrived. No
+leader is allowed to declare the node failed until that ping is `limits.NODE_FAILURE_TIMEOUT` seconds old. That timeout
+covers two periods: the node may keep faults active until the ping is `limits.LEASE_SECONDS` old, and then has
+`limits.REVERT_BUDGET` seconds to revert them.
 
 All times are in seconds of this machine's boot clock, and are never compared with the clock of another machine.
 """
@@ -18,12 +19,15 @@ from raftchaos import limits
 
 @dataclass(frozen=True, slots=True)
 class LeaseChange:
-    """The effect of a call on the lease. If both fields are set, an old lease expired before a new one began."""
+    """How a call to a method of `NodeLease` changed the lease.
+
+    If both fields are set, an old lease expired and then a new one began.
+    """
 
     renewed: bool = False
     """Whether the lease was extended, or a new one began."""
     expired_epoch: int | None = None
-    """The epoch (number) of a lease that has just expired. Faults started under that lease must end for good."""
+    """The epoch of a lease that has just expired, or None. Faults started under that lease must end permanently."""
 
 
 UNCHANGED = LeaseChange()
@@ -40,8 +44,9 @@ class NodeLease:
     """The lease of a node, from one start of its process until the process exits.
 
     An *epoch* is one uninterrupted lease. An epoch begins when a pong takes effect while no lease is valid, and ends
-    when the lease expires. No fault may outlive the epoch in which it was permitted or started, so callers record the
-    epoch with every action. Epochs count from 1, and 0 means that there has never been a lease.
+    when the lease expires. A fault must not outlive the epoch in which it was permitted or started, so callers record
+    the current epoch whenever they act on a fault. Epochs are numbered from 1, and 0 means that there has never been a
+    lease.
     """
 
     def __init__(self) -> None:
@@ -52,7 +57,7 @@ class NodeLease:
         self._applied_index = 0
         self._end = 0.0
         self._epoch = 0
-        self._epoch_is_open = False  # An epoch has begun, and its expiry has not been reported yet.
+        self._epoch_is_open = False  # True from the start of an epoch until `check` reports its expiry.
 
     @property
     def end(self) -> float:
@@ -66,7 +71,10 @@ class NodeLease:
 
     @property
     def newest_pong(self) -> int:
-        """The highest sequence number of any pong. The next ping carries it, to show the leader that pongs arrive."""
+        """The highest sequence number of any received pong.
+
+        The next ping includes this number, to show the leader that its pongs reach the node.
+        """
         return self._newest_pong
 
     def is_valid(self, now: float) -> bool:
@@ -74,18 +82,24 @@ class NodeLease:
         return self._epoch_is_open and now < self._end
 
     def ping(self, now: float) -> int:
-        """Record a new ping and return its sequence number. Only the last `limits.MAX_OPEN_PINGS` are remembered."""
+        """Record a new ping and return its sequence number.
+
+        Only the last `limits.MAX_OPEN_PINGS` pings are remembered.
+        """
         self._seq += 1
         self._ping_sent_at[self._seq] = now
         self._ping_sent_at.pop(self._seq - limits.MAX_OPEN_PINGS, None)
         return self._seq
 
     def on_pong(self, seq: int, commit_index: int, now: float) -> LeaseChange:
-        """Process the pong for the ping `seq`. The pong takes effect once `commit_index` has been applied.
+        """Process the pong for the ping `seq`. The pong takes effect once the log is applied up to `commit_index`.
 
-        A pong for any remembered ping counts, because on a slow link the newest ping is always still in flight. The
-        leader's term does not matter either. A quorum confirmed a deposed leader's pong before the next election, and
-        the new leader waits for the length of a whole lease after that election.
+        A pong is accepted for any remembered ping, not only the newest, because on a slow link the newest ping is
+        always still in flight.
+
+        A pong is also accepted from a leader that has since been deposed. This is safe because a quorum confirmed that
+        leader before the next election. The new leader waits for at least a whole lease after the election before it
+        declares any node failed.
         """
         sent_at = self._ping_sent_at.get(seq)
         if sent_at is None:
@@ -105,7 +119,10 @@ class NodeLease:
         return self._take_effect(now)
 
     def check(self, now: float) -> LeaseChange:
-        """Report an expiry exactly once. Call this at the end of the lease, even if no message arrives."""
+        """Return whether the lease has just expired, as a `LeaseChange`. Each expiry is reported exactly once.
+
+        Call this method when the time `end` is reached, even if no message arrives.
+        """
         if self._epoch_is_open and now >= self._end:
             self._epoch_is_open = False
             return LeaseChange(expired_epoch=self._epoch)

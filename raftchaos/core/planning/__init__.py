@@ -1,22 +1,23 @@
 """Planning: decides whether an experiment is accepted, where it runs, and what each task does next.
 
-A *task* is an accepted experiment, a *run* is one of its steps on one node, and a *load* is traffic that raftchaos
-generates.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated check of a
+service's health, and a *load* is traffic that raftchaos generates.
 
-Everything here is a pure function of the replicated state, the time, and the leader's evaluation of the services. The
-planner has no memory of its own, so a new leader continues where the old one stopped.
+Everything here is a pure function of the replicated state, the time, and the leader's evaluation of the services under
+test. The planner keeps no state of its own, so a new leader continues where the old one stopped.
 
 At submission:
 
-- `admission` accepts or refuses an experiment, and reserves space for it in the state.
-- `targeting` selects its nodes, and `capability` checks that they can run its steps.
+- `admission` accepts or refuses an experiment, and reserves space for it in the replicated state.
+- `targeting` selects the experiment's nodes, and `capability` checks that those nodes can run its steps.
 - `dry_run` shows what a submission would do.
 
 While a task runs:
 
 - `planner` is the entry point, which returns the commands that the leader should propose.
-- `modes` plans the next runs for each coordination mode.
-- `conditions` evaluates a step's `when`, and `hooks` inserts the calls at a task's start and end.
+- `modes` plans the next runs according to the task's coordination mode, such as parallel or sequential.
+- `conditions` evaluates a step's `when` condition.
+- `hooks` schedules the calls to external systems at a task's start and end.
 - `blast_radius` decides whether a planned run may start.
 - `probe_assignment` chooses the nodes that run each probe and load.
 - `estimate` computes the progress that users see.

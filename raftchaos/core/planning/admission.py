@@ -1,11 +1,13 @@
 """Admission control: decides whether a submitted experiment becomes a task.
 
 Everything that can be known in advance is checked here, so that a task that can never run is refused immediately
-instead of waiting for its deadline. Admission also reserves the most space that the task can take in a snapshot, which
+instead of waiting for its deadline. Admission also reserves space for the task's worst-case size in a snapshot, which
 keeps the replicated state bounded.
 
-A *run* is one step of a task on one node. An *exploration* is a task that searches for the faults that break a service.
-No experiment may start during a *halt* (an emergency stop) or a *freeze* (a scheduled period without experiments).
+A *run* is one step of a task on one node, and its *effects* are counters of what its faults did. A node's
+*capabilities* are the fault types and proxies that it offers. An *exploration* is a task that searches for the faults
+that break a service. A *rollout* is a task that extends its faults to more nodes in stages. Experiments are refused
+during a *halt* (an emergency stop) or a *freeze* (a scheduled period without experiments).
 """
 
 from __future__ import annotations
@@ -39,12 +41,12 @@ _TASK_ID_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 # Upper bounds on the size of each part of a snapshot. The small numbers that are added to the lengths of names, here
 # and in the functions below, allow for the overhead of the encoding.
 _RUN_BYTES: Final = 320
-"""A run, without its effects and targets."""
+"""The size of a run, without its effects and without the names of the proxies or other resources that it affects."""
 _OVERHEAD_BYTES = 512
-"""The keys, numbers and statuses of a task or schedule."""
+"""The size of the keys, numbers and statuses in the record of a task or schedule."""
 _HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
 _PROBE_RESULT_BYTES = 96
-"""The results of a probe, without its name."""
+"""The size of a health probe's results, without the probe's name."""
 _EXPLORATION_BYTES = (
     limits.MAX_FINDINGS_BYTES
     + limits.MAX_RUN_REASON_BYTES
@@ -61,7 +63,10 @@ class Admission:
     """The task, or None if the experiment was refused before its targets were chosen."""
     refusals: tuple[CommandResult, ...] = ()
     only_lacks_capabilities: bool = False
-    """Whether missing capabilities are the only reason for the refusal. The target nodes can explain the details."""
+    """Whether missing capabilities are the only reason for the refusal.
+
+    If so, the caller can ask the target nodes for a more detailed explanation.
+    """
 
     @property
     def accepted(self) -> Task | None:
@@ -80,10 +85,14 @@ def task_id_problem(task_id: str) -> str:
 
 
 def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestration, wall_ms: int) -> Admission:
-    """Decide whether to accept an experiment. A refusal lists all reasons, not only the first."""
+    """Decide whether to accept an experiment.
+
+    A halt, a freeze or the limit on unfinished tasks causes an immediate refusal. Otherwise the result lists every
+    reason for refusal, not only the first.
+    """
     if state.halted:
-        reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
-        return _refused_admission(results.HALTED, f"the cluster is halted: {reasons}")
+        halt_reasons = "; ".join(state.halts[key].reason or key for key in sorted(state.halts))
+        return _refused_admission(results.HALTED, f"the cluster is halted: {halt_reasons}")
     if freeze_refusal := check_freezes(state, wall_ms):
         return Admission(refusals=(freeze_refusal,))
     if len(state.tasks) >= limits.MAX_UNFINISHED_TASKS:
@@ -92,9 +101,9 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
             f"there are {len(state.tasks)} unfinished tasks, and at most {limits.MAX_UNFINISHED_TASKS} are allowed",
             hint="wait until some have ended, or cancel some",
         )
-    targets = targeting.select_nodes(state.nodes, orchestration)
-    refusals = _check_named_nodes(targets)
-    if not targets.names and not refusals and orchestration.on_no_targets is OnNoTargets.FAIL:
+    selection = targeting.select_nodes(state.nodes, orchestration)
+    refusals = _check_named_nodes(selection)
+    if not selection.names and not refusals and orchestration.on_no_targets is OnNoTargets.FAIL:
         refusals.append(
             results.refuse(
                 results.REFUSED,
@@ -104,29 +113,29 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
                 ),
             )
         )
-    if orchestration.explore is not None and targets.names:
-        refusals += participants.check_proxies_exist(state.nodes, targets.names, orchestration.explore)
-        targets = targeting.NodeSelection(
-            participants.participating_nodes(state.nodes, targets.names, orchestration.explore)
+    if orchestration.explore is not None and selection.names:
+        refusals += participants.check_proxies_exist(state.nodes, selection.names, orchestration.explore)
+        selection = targeting.NodeSelection(
+            participants.participating_nodes(state.nodes, selection.names, orchestration.explore)
         )
-    refusals += check_environment(state.nodes, targets.names, orchestration)
+    refusals += check_environment(state.nodes, selection.names, orchestration)
     refusals += _check_asserted_proxies(state.nodes, orchestration)
-    names, capability_refusals = _check_capabilities(state.nodes, targets.names, orchestration)
+    capable_targets, capability_refusals = _check_capabilities(state.nodes, selection.names, orchestration)
     only_lacks_capabilities = bool(capability_refusals) and not refusals
     refusals += capability_refusals
-    refusals += _check_rollout_label(state.nodes, names, orchestration)
-    rollout_stages = targeting.assign_rollout_stages(state.nodes, names, orchestration)
-    active_nodes = len(targeting.schedulable_nodes(state.nodes))
+    refusals += _check_rollout_label(state.nodes, capable_targets, orchestration)
+    first_stage_by_node = targeting.assign_rollout_stages(state.nodes, capable_targets, orchestration)
+    active_node_count = len(targeting.schedulable_nodes(state.nodes))
     task = Task(
         id=task_id,
         orchestration=orchestration,
-        targets=tuple(rollout_stages) or names,
-        max_nodes=targeting.max_nodes(orchestration.limits, active_nodes),
+        targets=tuple(first_stage_by_node) or capable_targets,
+        max_nodes=targeting.max_nodes(orchestration.limits, active_node_count),
         submitted_ms=wall_ms,
         deadline_ms=wall_ms + int(orchestration.deadline_seconds * 1000),
-        first_stages=tuple(rollout_stages.values()),
+        first_stages=tuple(first_stage_by_node.values()),
     )
-    refusals += _check_blast_radius(task, active_nodes)
+    refusals += _check_blast_radius(task, active_node_count)
     reserved_bytes = max_task_bytes(task, state.nodes)
     refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
@@ -146,7 +155,7 @@ def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
 
 
 def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
-    """Return the most bytes that a task and all its possible runs take in a snapshot if it is never paused."""
+    """Return the worst-case snapshot size of a task and all its possible runs, assuming no pauses."""
     orchestration = task.orchestration
     is_exploration = orchestration.explore is not None
     always_retries = is_exploration or orchestration.mode in ASSIGNED_MODES
@@ -155,6 +164,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         attempts = 1
         if always_retries or step.backoff_seconds is not None:
             attempts += step.retries
+        # With `retarget`, a new run continues the step whenever the targeted process or pod is replaced.
         if step.retarget:
             attempts *= 1 + limits.MAX_RETARGETS
         iteration_bytes += len(slots(task, index, task.iterations)) * attempts * max_run_bytes(task, index)
@@ -181,7 +191,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
 
 
 def max_run_bytes(task: Task, step: int) -> int:
-    """Return the most bytes that a run of this step takes in a snapshot, excluding its targets."""
+    """Return the worst-case snapshot size of a run of this step, excluding the names of the resources it affects."""
     fault_count = len(task.orchestration.steps[step].faults)
     name_bytes = 2 * max((len(name) for name in task.targets), default=0)
     return _RUN_BYTES + name_bytes + fault_count * limits.MAX_EFFECT_COUNTERS * (limits.MAX_EFFECT_NAME_LENGTH + 10)
@@ -193,7 +203,7 @@ def extra_bytes_for_pause(task: Task, open_runs: Iterable[Run]) -> int:
 
 
 def max_node_bytes(node: Node) -> int:
-    """Return the most bytes that a node takes in a snapshot."""
+    """Return the worst-case snapshot size of a node."""
     return (
         len(pack(replace(node, incidents=(), recently_used_proxies=node.proxies)))
         + 2 * limits.MAX_REASON_LENGTH
@@ -202,9 +212,9 @@ def max_node_bytes(node: Node) -> int:
 
 
 def max_schedule_bytes(schedule: Schedule) -> int:
-    """Return the most bytes that a schedule takes in a snapshot."""
-    firing_bytes = schedule.history_limit * (limits.MAX_TASK_ID_LENGTH + limits.MAX_REASON_LENGTH)
-    return _OVERHEAD_BYTES + len(schedule.orchestration.packed) + firing_bytes + len(schedule.saved_by.encode())
+    """Return the worst-case snapshot size of a schedule."""
+    history_bytes = schedule.history_limit * (limits.MAX_TASK_ID_LENGTH + limits.MAX_REASON_LENGTH)
+    return _OVERHEAD_BYTES + len(schedule.orchestration.packed) + history_bytes + len(schedule.saved_by.encode())
 
 
 def used_bytes(state: ClusterState) -> int:
@@ -292,7 +302,7 @@ def _check_named_nodes(targets: targeting.NodeSelection) -> list[CommandResult]:
 def check_environment(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> list[CommandResult]:
-    """Refuse an experiment if one of the named nodes accepts only experiments for another environment."""
+    """Refuse an experiment if a node in `names` is restricted to an environment other than the experiment's."""
     experiment_environment = orchestration.environment
     mismatched_node = next(
         (nodes[name] for name in names if nodes[name].environment not in ("", experiment_environment)), None
@@ -314,7 +324,7 @@ def check_environment(
 
 
 def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrchestration) -> list[CommandResult]:
-    """Refuse an assertion about a proxy that no node has, because it could never be evaluated."""
+    """Refuse an assertion about a proxy that no node has, because the assertion could never be evaluated."""
     known_proxies = sorted({proxy for node in nodes.values() for proxy in node.proxies})
     asserted_proxies = {
         assertion.subject
@@ -335,7 +345,7 @@ def _check_asserted_proxies(nodes: dict[str, Node], orchestration: ResolvedOrche
 def _check_rollout_label(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> list[CommandResult]:
-    """Refuse a rollout that groups by a label that some targets lack."""
+    """Refuse a rollout that groups nodes by a label, if any target node lacks that label."""
     label = "" if orchestration.rollout is None else orchestration.rollout.group_by
     unlabeled = [name for name in names if label and label not in nodes[name].labels]
     if not unlabeled:
@@ -347,10 +357,11 @@ def _check_rollout_label(
 def _check_capabilities(
     nodes: dict[str, Node], names: tuple[str, ...], orchestration: ResolvedOrchestration
 ) -> tuple[tuple[str, ...], list[CommandResult]]:
-    """Return the targets that can run the experiment, and the refusals for missing capabilities.
+    """Return the target nodes that can run the experiment, and the refusals for missing capabilities.
 
-    If every target runs every step, all targets must be capable. In leaderAssigned and peerToPeer, each step needs only
-    one capable node, and nodes that can run no step are removed from the targets.
+    In the coordination modes parallel and sequential, every target must be able to run every step. In leaderAssigned
+    and peerToPeer, each step needs only one capable node, and nodes that cannot run any step are removed from the
+    targets.
     """
     steps = orchestration.steps
     if orchestration.mode not in ASSIGNED_MODES:

@@ -1,7 +1,8 @@
 """Enforces the blast radius: decides whether one more run may start, given the faults that may be active.
 
-The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A *run* is one step of a
-task on one node. A run is *live* while its faults may be active or may become active. A fault's *matcher* selects the
+The *blast radius* is the set of nodes, pods and targets that may be affected at the same time. A *target* is a resource
+that a fault affects, such as a proxy or a process. A *task* is an accepted experiment, and a *run* is one of its steps
+on one node. A run is *live* while its faults may be active or may become active. A fault's *matcher* selects the
 traffic that the fault affects.
 """
 
@@ -31,17 +32,18 @@ def nodes_of(runs: Sequence[Run]) -> set[str]:
 
 
 def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
-    """Return a key for each fault of a run, or an empty set if the run's task has ended.
+    """Return a conflict key for each fault of a run, or an empty set if the run's task has ended.
 
-    Runs that share a key must not share a target. The key is the fault's type. For a fault on the node's proxies, the
-    key also includes the matcher, because a proxy applies each fault only to the matching traffic.
+    Runs that share a key must not share a target. The key is the fault's type, followed by its matcher if it has one,
+    because a proxy applies each fault only to the matching traffic. If the step targets Kubernetes pods (`pod_rules`),
+    the key is the type alone.
     """
     task = state.tasks.get(run.id.task)
     if task is None:
         return frozenset()
-    run_step = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
+    matching_steps = task.orchestration.steps[run.id.step : run.id.step + 1]  # The slice is empty for an unknown step.
     return frozenset(
-        fault.type if step.pod_rules else _key_with_matcher(fault) for step in run_step for fault in step.faults
+        fault.type if step.pod_rules else _key_with_matcher(fault) for step in matching_steps for fault in step.faults
     )
 
 
@@ -62,7 +64,7 @@ def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:
 
 
 class BlastRadius:
-    """The faults that may be active in a cluster state, collected once so that many runs can be checked."""
+    """A view of the faults that may be active in the cluster. It is built once and can then check many runs."""
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state
@@ -73,7 +75,7 @@ class BlastRadius:
         self._strictest_pod_limit = min((limit for limit in pod_limits if limit is not None), default=None)
 
     def wait_reason(self, task: Task, run: Run, node: str, targets: Sequence[str]) -> str:
-        """Return why a run may not start on this node yet, or an empty string if it may start.
+        """Return why a run has to wait before starting on this node, or an empty string if it can start now.
 
         The rules are:
 
@@ -98,21 +100,24 @@ class BlastRadius:
                     f"limit: {len(pods)} pods would have faults, but a running task allows {self._strictest_pod_limit}"
                 )
         keys = fault_keys(self.state, run)
+        # An unreverted run of an ended task has no known keys, so it is assumed to conflict with every fault.
         busy_targets = {
             target
-            for other in self._runs
-            if other.node == node and not keys.isdisjoint(fault_keys(self.state, other) or keys)
-            for target in other.targets
+            for other_run in self._runs
+            if other_run.node == node and not keys.isdisjoint(fault_keys(self.state, other_run) or keys)
+            for target in other_run.targets
         }
         shared_targets = sorted(busy_targets.intersection(targets))
         if shared_targets:
             return (
                 f"overlapping target: another run injects the same fault into {join_names(shared_targets, 3)} of {node}"
             )
-        task_runs = [other for other in self._runs if other.id.task == task.id]
+        task_runs = [other_run for other_run in self._runs if other_run.id.task == task.id]
         other_nodes = sorted(nodes_of(task_runs) - {node})
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:
             return f"sequential: the task still has a run on {other_nodes[0]}"
-        if any(other.id.step == run.id.step and other.node == node and other.live for other in task_runs):
+        if any(
+            other_run.id.step == run.id.step and other_run.node == node and other_run.live for other_run in task_runs
+        ):
             return f"{node} already has a run of this step"
         return ""

@@ -1,8 +1,10 @@
-"""Evaluates the `when` condition of a step.
+"""Evaluates the `when` condition of a step in an experiment.
 
-A condition is evaluated once, when the step is planned. Later leaders read the result from the step's *runs* (its
-executions on the nodes). Several steps can share a condition: `when.step_index` is the index of the step that evaluates
-the condition, and `when.expected_value` is the result that the present step requires.
+The leader evaluates a condition once, when it plans the step. The result is recorded in the step's *runs* (its
+executions on the nodes), where later leaders can read it.
+
+Several steps can share a condition. `when.step_index` is the index of the step at which the condition is evaluated.
+Each of the steps runs only if the result equals its own `when.expected_value`, which is False for an `else` step.
 """
 
 from __future__ import annotations
@@ -32,15 +34,20 @@ def evaluate_condition(progress: Progress, step: int, evaluator: Evaluator) -> b
     if when.step_index != step or not evaluator.has_samples_until(progress.last_ended_ms):
         return None
     earlier_steps = [_step_result(progress, index) for index in range(step)]
+    # Start with an empty summary for each of the experiment's health probes, in case some have no results yet.
     probes = {probe.name: StoredProbeSummary(probe.name) for probe in orchestration.steady_state}
     probes |= {probe.name: probe for probe in evaluator.evaluate(progress.task).probes}
     return conditions.evaluate_condition(when.expression, orchestration.variables, earlier_steps, probes.values())
 
 
 def _step_result(progress: Progress, index: int) -> EarlierStep:
-    """Return the facts about an earlier step that a condition can use: its status and how much its faults affected."""
+    """Return the facts that a condition can use about an earlier step.
+
+    These are the step's name, its status, and the number of requests, processes or resources that its faults affected.
+    """
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if (run.id.iteration, run.id.step) == (progress.iteration, index)]
+    # A slot is the work that one node does for a step.
     slot_states = [progress.state(index, slot) for slot_step, slot in progress.started_slots if slot_step == index]
     total_effect_count = sum(effect_count(runs, fault_index) for fault_index in range(len(step.faults)))
     return EarlierStep(step.name, str(step_status(slot_states, len(slot_states))), total_effect_count)

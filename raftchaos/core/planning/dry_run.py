@@ -1,8 +1,9 @@
 """Dry runs: what submitting an experiment would do now, as shown by `--dry-run`.
 
-A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree. In the
-result, a *run* is one step on one node, a *load* is traffic that raftchaos generates, and `takers` is the number of
-nodes on which each step runs at a time.
+A dry run calls the same admission and planning functions as a real submission, so the two cannot disagree.
+
+Outside the phrase "dry run", a *run* is one step of the experiment on one node. A *task* is an accepted experiment, and
+a *load* is traffic that raftchaos generates.
 """
 
 from __future__ import annotations
@@ -58,6 +59,10 @@ def dry_run_from_plain(state: str, orchestration: object, now_ms: int) -> Previe
     """Perform a dry run on JSON-compatible data.
 
     This function is called in a separate process, because planning a large task takes a long time.
+
+    Args:
+        state: The result of `pack_dry_run_state`, in its JSON-compatible form.
+        orchestration: The experiment, a `ResolvedOrchestration` in its JSON-compatible form.
     """
     cluster_state = snapshot.unpack(from_plain(state, bytes)).state
     return dry_run(cluster_state, from_plain(orchestration, ResolvedOrchestration), now_ms)
@@ -68,8 +73,8 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
     decision = admission.admit(state, DRY_RUN_TASK_ID, orchestration, now_ms)
     task = decision.task
     safety_limits = orchestration.limits
-    active_nodes = len(targeting.schedulable_nodes(state.nodes))
-    max_concurrent = min(targeting.max_nodes(safety_limits, active_nodes), max(active_nodes, 1))
+    active_node_count = len(targeting.schedulable_nodes(state.nodes))
+    node_limit = min(targeting.max_nodes(safety_limits, active_node_count), max(active_node_count, 1))
     return PreviewAnswer(
         accepted=decision.accepted is not None,
         refusals=tuple(
@@ -78,11 +83,14 @@ def dry_run(state: ClusterState, orchestration: ResolvedOrchestration, now_ms: i
         name=orchestration.name,
         mode=orchestration.mode,
         deadline_seconds=orchestration.deadline_seconds,
+        # The safety checks that the experiment disables.
         disarmed=tuple(orchestration.disarmed_safety_nets),
         targets=() if task is None else task.targets,
+        # The number of nodes on which each step runs at a time.
         takers=0 if task is None else max_concurrent_nodes(task),
+        # For an experiment that extends to more nodes in stages, the nodes of each stage.
         stages=() if task is None else tuple(map(task.targets_in, range(1, max(task.first_stages, default=0) + 1))),
-        limits=BlastRadiusView(active_nodes, safety_limits.max_nodes, safety_limits.max_percent, max_concurrent),
+        limits=BlastRadiusView(active_node_count, safety_limits.max_nodes, safety_limits.max_percent, node_limit),
         steps=tuple(_describe_steps(state, orchestration, decision.accepted, now_ms)),
         load=tuple(_describe_loads(state, orchestration, task)),
     )
@@ -104,15 +112,15 @@ def _describe_loads(
 def _describe_steps(
     state: ClusterState, orchestration: ResolvedOrchestration, task: Task | None, now_ms: int
 ) -> Iterator[PlannedStep]:
-    runs: list[list[PlannedRun]] = [[] for _ in orchestration.steps]
+    runs_by_step: list[list[PlannedRun]] = [[] for _ in orchestration.steps]
     if task is not None and task.targets:
         target_groups = [task.targets]
         if orchestration.mode is CoordinationMode.SEQUENTIAL:  # Each target runs all steps on its own.
             target_groups = [(name,) for name in task.targets]
         for targets in target_groups:
-            for run, seconds in _simulate_runs(state, replace(task, targets=targets), now_ms):
-                runs[run.step].append(PlannedRun(str(run), run.node, seconds))
-    for step, step_runs in zip(orchestration.steps, runs, strict=True):
+            for run_id, seconds in _simulate_runs(state, replace(task, targets=targets), now_ms):
+                runs_by_step[run_id.step].append(PlannedRun(str(run_id), run_id.node, seconds))
+    for step, step_runs in zip(orchestration.steps, runs_by_step, strict=True):
         yield PlannedStep(
             name=step.name,
             scenario=step.scenario,
@@ -128,7 +136,10 @@ def _describe_steps(
 
 
 def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[RunId, float]]:
-    """Return the runs that the planner would plan in the first iteration if every run succeeded at once."""
+    """Return the ID and duration of each run that would be planned in the first iteration of the task's steps.
+
+    The simulation assumes that every run succeeds immediately.
+    """
     steps = tuple(replace(step, delay_before_seconds=0.0, when=None) for step in task.orchestration.steps)
     single_iteration = replace(task.orchestration, steps=steps, iterations=1)
     task = replace(task, status=TaskStatus.RUNNING, orchestration=single_iteration, first_stages=())
@@ -139,16 +150,20 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
         plan_commands = [command for command in commands if isinstance(command, PlanRuns)]
         if not plan_commands:
             break
-        for run_id, seconds in plan_commands[0].runs:
-            run = RunId.parse(run_id)
+        for run_id_text, seconds in plan_commands[0].runs:
+            run = RunId.parse(run_id_text)
             simulated_runs.append((run, seconds))
+            # Pretend that each fault affected something.
             effects = ({TOUCHED_COUNTER: 1},) * len(steps[run.step].faults)
             ended_run = Run(
                 run, RunStatus.SUCCEEDED, run.node, ended_ms=now_ms, effects=effects, survival=Survival.SURVIVED
             )
             ended_runs.append(ended_run)
         omitted_run_ids = (
-            RunId.parse(run_id) for command in commands if isinstance(command, OmitRuns) for run_id, _ in command.runs
+            RunId.parse(run_id_text)
+            for command in commands
+            if isinstance(command, OmitRuns)
+            for run_id_text, _ in command.runs
         )
         ended_runs += [
             Run(run, RunStatus.SKIPPED, run.node, reason=run_reasons.CONDITION_FALSE) for run in omitted_run_ids
@@ -157,7 +172,10 @@ def _simulate_runs(state: ClusterState, task: Task, now_ms: int) -> list[tuple[R
 
 
 def _search_stage(step: ResolvedStep) -> SearchStage | None:
-    """Return the stage of a bisection that a step represents, or None if the step is not part of one."""
+    """Return the step's stage in a bisection, or None if the step is not part of one.
+
+    A bisection searches for the strength at which a fault breaks the service, and each stage tries one strength.
+    """
     if step.stage is None or step.fault_set:
         return None
     return SearchStage(step.stage.search_name, step.stage.parameter, step.stage.value)

@@ -1,7 +1,8 @@
 """Estimates a task's progress for progress bars and metrics. No decision depends on the estimate.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A step has one *slot* for each node
-that it needs. A slot may take several runs, which are its *attempts*.
+A *task* is an accepted experiment, and a *run* is one of its steps on one node. A task may repeat its steps in several
+*iterations*. A step has one *slot* for each node that it needs. A slot may need more than one run, for example after a
+failure or a pause. These runs are the slot's *attempts*.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class StepStatus(StrEnum):
     RUNNING = "running"
     SUCCEEDED = "succeeded"
     FAILED = "failed"
-    """The step failed or was lost on some node. It may still be running on others."""
+    """On at least one node, the step failed or the node was lost. The step may still be running on other nodes."""
     SKIPPED = "skipped"
 
 
@@ -44,9 +45,9 @@ def completed_fraction(task: Task, runs: Iterable[Run], now_ms: int) -> float:
 
 
 def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressEstimate:
-    """Estimate a task's progress from its runs, and the status of each step in the current iteration.
+    """Estimate a task's progress from its runs, and determine the status of each step in the current iteration.
 
-    Only slots that have runs are visited, so the cost grows with the number of runs.
+    Only slots that have runs are visited, so the cost depends on the number of runs rather than the number of slots.
     """
     progress = Progress(task, runs)
     slot_counts = [len(slots(task, index, progress.iteration)) for index in range(len(task.orchestration.steps))]
@@ -55,10 +56,10 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
         for step in task.orchestration.steps
     ]
     completed_weight = 0.0
-    states: list[list[SlotState]] = [[] for _ in weights]
+    slot_states_by_step: list[list[SlotState]] = [[] for _ in weights]
     for index, slot in progress.started_slots:
         state = progress.state(index, slot)
-        states[index].append(state)
+        slot_states_by_step[index].append(state)
         completed_weight += (
             weights[index] * _slot_fraction(state, progress.attempts(index, slot), now_ms) / slot_counts[index]
         )
@@ -68,10 +69,11 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
         iteration_fraction = min(completed_weight / sum(weights), 1.0)
         fraction = (completed_iterations + iteration_fraction) / task.iterations
     findings = task.exploration_progress.findings
-    # An exploration (a search for weak spots) usually ends long before its deadline, so use its own estimate.
+    # A task that searches for faults that break a service usually ends long before its deadline, so use the search's
+    # own estimate of the remaining time. `findings.seconds` is the time that the search has taken so far.
     if findings.remaining_seconds is not None and findings.seconds:
         fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
-    return ProgressEstimate(fraction, tuple(map(step_status, states, slot_counts)))
+    return ProgressEstimate(fraction, tuple(map(step_status, slot_states_by_step, slot_counts)))
 
 
 def step_status(states: Sequence[SlotState], slot_count: int) -> StepStatus:
@@ -97,7 +99,11 @@ def current_step(task: Task, runs: Iterable[Run]) -> int:
 
 
 def _slot_fraction(state: SlotState, attempts: Sequence[Run], now_ms: int) -> float:
-    """Return the completed part of a slot. An attempt starts from zero unless it follows a pause."""
+    """Return the completed fraction of a slot.
+
+    An attempt that resumes an interrupted one, as after a pause, is credited with the time already spent. A retry after
+    a failure gets no credit for the failed attempt.
+    """
     if state not in UNSETTLED_STATES:
         return 1.0
     if state is SlotState.EMPTY:

@@ -1,7 +1,8 @@
-"""Decides when a task's hooks, the calls to external systems at its start and end, are due.
+"""Decides when a task's hooks are due.
 
-A *task* is an accepted experiment. The leader marks its hooks as due in the replicated log. A node then calls them
-(`raftchaos.agent.hooks`) and reports the results.
+A *task* is an accepted experiment, and a *hook* is a call to an external system at the task's start or end. The leader
+marks hooks as due in the replicated log. A node then calls the hooks (see `raftchaos.agent.hooks`) and reports the
+results.
 """
 
 from __future__ import annotations
@@ -19,21 +20,22 @@ from raftchaos.model.state.resolved import HookAt
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 
 _END_HOOK_TIMEOUT_SECONDS: Final = 300.0
-"""The longest wait for a task's end hooks. The limit is needed because no node may be left to call them."""
+"""The longest wait for a task's end hooks. Without a limit, the task would hang if no node were left to call them."""
 
 
 def gate_on_hooks(round_: PlanningRound, progress: Progress, planned_commands: list[Command]) -> list[Command]:
-    """Return a task's planned commands, or hold them back while hooks have to be called first.
+    """Return a task's planned commands, unless hooks have to be called first.
 
-    While the commands are held back, the result is one of the following:
+    In that case, the planned commands are held back, and the result is one of the following:
 
-    - the command that makes the hooks due;
-    - an empty list, while calls are outstanding;
+    - the command that marks the hooks as due;
+    - an empty list, while some hooks have not reported a result;
     - the command that aborts the task, if a start hook has failed.
     """
     task = progress.task
     term = round_.state.term
-    # A start hook may have silenced alerts, so the end hooks must run even if no fault was injected.
+    # The end hooks must run even if no fault was injected, because they may have to undo what a start hook did, such as
+    # silencing alerts.
     has_begun = task.started_ms or task.hook_phase is not None
     finish_command = next((command for command in planned_commands if isinstance(command, FinishTask)), None)
     no_step_ran = all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs)
@@ -50,13 +52,13 @@ def gate_on_hooks(round_: PlanningRound, progress: Progress, planned_commands: l
         return [
             CallHooks(term, task.id, hook_phase, Evaluation() if finish_command is None else finish_command.evaluation)
         ]
-    failure_by_called_hook = {call.hook: call.failure for call in task.hook_calls if call.at is hook_phase}
-    for hook, failure in failure_by_called_hook.items():
+    failure_or_none_by_hook = {call.hook: call.failure for call in task.hook_calls if call.at is hook_phase}
+    for hook_index, failure in failure_or_none_by_hook.items():
         if hook_phase is HookAt.START and failure is not None:
-            reason = StartHookFailed(task.orchestration.hooks[hook].action.name, failure)
+            reason = StartHookFailed(task.orchestration.hooks[hook_index].action.name, failure)
             return [WindDownTask(term, task.id, str(TaskStatus.ABORTED), Explanation.of(ReasonCategory.HOOK, reason))]
     timed_out = round_.now_ms - task.hooks_due_ms >= _END_HOOK_TIMEOUT_SECONDS * 1000
-    all_hooks_called = len(failure_by_called_hook) == len(hook_indexes)
+    all_hooks_called = len(failure_or_none_by_hook) == len(hook_indexes)
     if all_hooks_called or (hook_phase is HookAt.END and timed_out):
         return planned_commands
     return []

@@ -1,13 +1,14 @@
-"""Plans the next runs of a task according to its coordination mode.
+"""Plans the next runs of a task (an accepted experiment) according to its coordination mode.
 
-The modes are parallel, sequential, leaderAssigned and peerToPeer. A *run* is one step on one node, and a *slot* is a
-unit of work that one run at a time carries out (see `raftchaos.core.fsm.progress`). The modes differ in which node gets
-a slot, and in which failures end the task. A mode's function returns the commands that are due, an empty list while the
-task waits, or None once the iteration is over.
+The modes are parallel, sequential, leaderAssigned and peerToPeer. A *run* is one step on one node. A *slot* is the work
+that one node does for a step, and the successive runs of a slot are its *attempts* (see `raftchaos.core.fsm.progress`).
+An *iteration* is one pass through the task's steps. The modes differ in which node gets a slot, and in which failures
+end the task. Each mode has a planning function, which returns the commands that are due, an empty list while the task
+waits, or None once the iteration is over.
 
-A planned run is an *offer*, which expires if no node requests it in time. An *exploration* is a task that searches for
-weak spots; its state is in `Task.exploration_progress`. A *rollout* extends an experiment to more nodes in *stages*. To
-*wind down* a task is to revert its faults and end it early.
+A planned run is an *offer*, which expires if no node asks to start it in time. An *exploration* is a task that searches
+for sets of faults that break a service; its state is in `Task.exploration_progress`. A *rollout* extends an experiment
+to more nodes in *stages*. To *wind down* a task is to revert its faults and end it early.
 """
 
 from __future__ import annotations
@@ -63,8 +64,8 @@ class PlanningRound:
 def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     """Return the next commands for a running task, or an empty list while it waits.
 
-    No further iteration starts after a failure, or after a rollout stage that the service is not known to have
-    survived.
+    No further iteration starts after a failure. A rollout also stops if it is unclear whether the service survived the
+    last stage.
     """
     task = progress.task
     if task.orchestration.explore is not None:
@@ -83,15 +84,19 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
 
 
 def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Give each target a run whenever it can take one, until the exploration is over."""
+    """Plan a run on each target node that is available and has no run in progress, until the exploration is over."""
     task = progress.task
     nodes = round_.state.nodes
     if task.exploration_progress.end_reason:
         return plan_finish(round_, progress)
+    # `findings.ending` is the search algorithm's reason to stop, if it has one. `end_reason` above is set only once
+    # `EndSearch` has been applied.
     if task.exploration_progress.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
         return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
+    # The entry is the proxy in front of the service. The exploration needs at least one node that runs it.
     if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
         return [EndSearch(round_.state.term, task.id, run_reasons.ENTRY_PROXY_LOST)]
+    # An exploration has a single step, and each slot is named after its node. The tuples are (step, slot, node).
     due_attempts = [
         (0, name, name)
         for name, state in progress.states(0).items()
@@ -101,7 +106,11 @@ def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command
 
 
 def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Apply one set of faults after another to all requests, until the deadline or the failure budget is reached."""
+    """Plan an exploration that applies one set of faults after another, each to all requests.
+
+    The exploration ends early at its deadline, or when it has caused as many failed requests as the experiment allows.
+    `findings.failed` is the stored count of those requests.
+    """
     task = progress.task
     exploration = progress.task.orchestration.explore
     assert exploration is not None
@@ -120,9 +129,10 @@ def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> l
 
 
 def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
-    """Return whether the wait between rollout stages (the hold time) has passed and the service is known to be healthy.
+    """Return whether a rollout may begin its next stage. The result is always True for other tasks.
 
-    The hold time restarts after a pause, during which the service was not observed.
+    The wait between stages (the hold time) must have passed, and the service must be known to be healthy. The hold time
+    restarts after a pause, because the service is not observed while the task is paused.
     """
     rollout = progress.task.orchestration.rollout
     evaluator = round_.evaluator
@@ -138,32 +148,33 @@ def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
 
 
 def skip_reason(nodes: Mapping[str, Node], name: str) -> str:
-    """Return why a run on this node certainly cannot take place, or an empty string.
+    """Return the reason to skip a run on this node, or an empty string if the run can still take place.
 
-    A degraded node has no such reason, because it may soon recover.
+    A run on a degraded node is not skipped, because the node may soon recover.
     """
     node = nodes.get(name)
     if node is None:
         return run_reasons.NODE_REMOVED
-    if node.drained:  # This takes precedence over a failure, since nodes are drained in order to stop them.
+    # Check this first: nodes are drained before being stopped, and may then appear as failed.
+    if node.drained:
         return run_reasons.NODE_DRAINED
     return run_reasons.NODE_FAILED if node.status is NodeStatus.FAILED else ""
 
 
 def _plan_parallel(round_: PlanningRound, progress: Progress) -> list[Command] | None:
-    """Run each step on all targets at once. The next step begins when all of them have ended."""
+    """Run each step on all target nodes at once. The next step begins when the step has ended on all of them."""
     return _plan_steps(round_, progress, lambda _step, slot: slot, frozenset({SlotState.FAILED}))
 
 
 def _plan_leader_assigned(round_: PlanningRound, progress: Progress) -> list[Command] | None:
-    """Assign each step to the least loaded capable node, and to another one if that node is lost."""
+    """Assign each step to the least loaded node that can run it. If that node is lost, reassign the step."""
     return _plan_steps(
         round_, progress, lambda step, slot: _least_loaded_node(round_, progress, step, slot), FAILING_STATES
     )
 
 
 def _plan_peer_to_peer(round_: PlanningRound, progress: Progress) -> list[Command] | None:
-    """Offer each step to all nodes, which request it themselves."""
+    """Offer each step to all nodes. The nodes then ask to start its runs."""
     return _plan_steps(round_, progress, lambda _step, _slot: ANY_NODE, FAILING_STATES)
 
 
@@ -242,20 +253,23 @@ def _step_slots(progress: Progress, step: int, only_node: str) -> list[str]:
 
 
 def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
-    """Return the time from which a step's delay counts when steps run concurrently.
+    """Return the *origin*, the time from which a step's delay is measured when steps run concurrently.
 
-    Concurrent steps keep their relative offsets even if one of them was held up. For each run that started a step or
-    resumed it after a pause, the origin is the run's planning time minus its intended offset. The latest of these
-    origins is returned. The result is `MAX_INT64`, which makes the step wait, while a step with a shorter delay has not
-    been planned or a paused run has not been resumed.
+    Concurrent steps keep their relative timing even if one of them was held up. The origin is therefore derived from
+    *anchor runs*: runs that started a step or resumed it after a pause. Each anchor run implies an origin, namely the
+    time at which the run was planned minus the offset at which it was meant to begin. The latest of these origins is
+    returned.
+
+    The result is `MAX_INT64`, which makes the step wait, in two cases: a step with a shorter delay has not been planned
+    yet, or a paused run has not been resumed yet.
     """
     steps = progress.task.orchestration.steps
     origins_ms: list[int] = []
-    for index, other in enumerate(steps):
+    for index, other_step in enumerate(steps):
         other_slots = _step_slots(progress, index, only_node)
         attempts_by_slot = [runs for slot in other_slots if (runs := progress.attempts(index, slot))]
-        is_unconditional = other.when is None
-        is_earlier = other.delay_before_seconds < steps[step].delay_before_seconds
+        is_unconditional = other_step.when is None
+        is_earlier = other_step.delay_before_seconds < steps[step].delay_before_seconds
         if other_slots and not attempts_by_slot and is_unconditional and is_earlier:
             return MAX_INT64
         retrying_slots = (slot for slot in other_slots if progress.state(index, slot) is SlotState.RETRY_PENDING)
@@ -269,7 +283,7 @@ def _delay_origin_ms(progress: Progress, step: int, only_node: str) -> int:
         ]
         if attempts_by_slot and is_unconditional:
             anchor_runs.append(min((runs[0] for runs in attempts_by_slot), key=lambda run: run.planned_ms))
-        end_offset_seconds = other.delay_before_seconds + other.duration_seconds
+        end_offset_seconds = other_step.delay_before_seconds + other_step.duration_seconds
         origins_ms += [run.planned_ms - int(1000 * (end_offset_seconds - run.duration_seconds)) for run in anchor_runs]
     return max(origins_ms, default=progress.last_ended_ms)
 
@@ -289,7 +303,7 @@ def _wind_down_if_failed(
     states: Mapping[str, SlotState],
     fatal_states: frozenset[SlotState],
 ) -> list[Command]:
-    """Return the command that fails the task if a slot is in a fatal state, and otherwise nothing."""
+    """Return the command that fails the task if a slot is in a fatal state, and otherwise an empty list."""
     task = progress.task
     if task.orchestration.steps[step].continue_on_failure:
         return []
@@ -302,7 +316,7 @@ def _wind_down_if_failed(
 
 
 def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Return the commands that finish a task, or an empty list while it must wait. The task starts no more runs.
+    """Return the commands that finish a task with no more runs to start, or an empty list while the task must wait.
 
     If faults were active and the task checks the service afterward, the task first waits for the service to recover.
     """
@@ -321,6 +335,7 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
     may_watch_recovery = needs_evaluation and not round_.state.halted
     orchestration = task.orchestration
     has_recovery_probes = any(ProbePhase.AFTER in probe.during for probe in orchestration.steady_state)
+    # These assertions are decided only after the faults. `LEDGER` checks that confirmed writes can still be read.
     has_late_assertions = any(
         assertion.kind in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
     )
@@ -332,9 +347,10 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
 def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:
     """Return whether a step has to wait until the service is known to be healthy.
 
-    A concurrent step does not wait while another step's fault is in effect, because the two are meant to overlap. A
-    one-shot fault, such as a killed process, counts as in effect for `CONFIRMATION_SECONDS`. A step that continues on a
-    replaced target does not wait for recovery either.
+    A concurrent step does not wait while another step's fault is in effect, because the two are meant to overlap. An
+    instantaneous (one-shot) fault, such as killing a process, is treated as being in effect for `CONFIRMATION_SECONDS`
+    after its run ends. A step that continues on a replacement process or pod does not wait for the service to recover
+    from the step's earlier run.
     """
     task = progress.task
     steps = progress.task.orchestration.steps
@@ -359,9 +375,9 @@ def _plan_attempts(
 ) -> list[Command]:
     """Plan the next attempts of one step's slots, each given as (step, slot, node).
 
-    A run that its node certainly cannot take is planned and immediately skipped, so that the report covers every node.
-    Nothing is planned until the service is known to be healthy, replaced pods have been looked up, and the step's
-    condition is decided.
+    If a node is certain to be unavailable, its run is planned and immediately skipped, so that the task's report covers
+    every node. Nothing is planned until the service is known to be healthy, replaced pods have been looked up, and the
+    step's condition is decided.
     """
     term = round_.state.term
     task = progress.task
@@ -383,16 +399,16 @@ def _plan_attempts(
     skip_commands: list[Command] = []
     is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for step, slot, node in due_attempts:
-        run, seconds = progress.next_run(step, slot, node)
+        run_id, seconds = progress.next_run(step, slot, node)
         if _is_uninvolved(task.orchestration.steps[step], round_.state.nodes.get(node)):
-            omitted_runs.append((str(run), seconds))
+            omitted_runs.append((str(run_id), seconds))
             continue
-        planned_runs.append((str(run), seconds))
+        planned_runs.append((str(run_id), seconds))
         if node != ANY_NODE:
             round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
         reason = "" if is_leader_assigned or node == ANY_NODE else skip_reason(round_.state.nodes, node)
         if reason:
-            skip_commands.append(SkipRun(term, str(run), reason))
+            skip_commands.append(SkipRun(term, str(run_id), reason))
     if not should_run:
         return [OmitRuns(term, task.id, planned_runs)]
     commands: list[Command] = []
@@ -405,12 +421,12 @@ def _plan_attempts(
 
 
 def _is_uninvolved(step: ResolvedStep, node: Node | None) -> bool:
-    """Return whether a node has nothing to do in an exploration's step, because it runs none of the step's proxies."""
+    """Return whether a node has nothing to do in an exploration's step, because it lacks all of the step's proxies."""
     return node is not None and all(step.is_left_to_other_nodes(fault, node.proxies) for fault in step.faults)
 
 
 def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -> bool:
-    """Return whether a step whose condition is false still has time to wait for it to become true."""
+    """Return whether a step should keep waiting for its condition, which is currently false, to become true."""
     task = progress.task
     step_spec = progress.task.orchestration.steps[step]
     if (
@@ -424,7 +440,10 @@ def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -
 
 
 def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_ms: int) -> bool:
-    """Return whether the step's delay has passed since `origin_ms` or, if that is 0, since the task could begin."""
+    """Return whether the step's delay has passed since `origin_ms`.
+
+    If `origin_ms` is 0, the delay is measured from the task's approval, or else from its submission.
+    """
     task = progress.task
     delay_seconds = task.orchestration.steps[step].delay_before_seconds
     return (
@@ -436,13 +455,14 @@ def _delay_is_over(round_: PlanningRound, progress: Progress, step: int, origin_
 def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slot: str) -> str:
     """Choose the node for a step in leaderAssigned.
 
-    A run whose target was replaced stays on its node. Otherwise the criteria are, in order:
+    If the targeted process or pod was replaced, the step stays on the same node. Otherwise the criteria are, in order:
 
-    1. Avoid nodes that had no target for the step, in this iteration or an earlier one.
-    2. Avoid the node on which the last attempt was lost.
+    1. Avoid nodes on which the step found nothing to affect, in this iteration or an earlier one.
+    2. Avoid the node on which the last attempt failed or was lost.
     3. Prefer the node with the fewest runs, and then the first by name.
 
-    If no capable node is schedulable, one is chosen anyway, since it may return before the run is skipped.
+    If none of the nodes that can run the step currently accepts runs, one is chosen anyway, since it may become
+    available before the offer expires.
     """
     task = progress.task
     nodes = round_.state.nodes
@@ -455,13 +475,15 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
     if attempts and attempts[-1].reason == run_reasons.TARGET_REPLACED and attempts[-1].node in candidates:
         return attempts[-1].node
     last_failed_node = attempts[-1].node if attempts and attempts[-1].reason != run_reasons.PAUSED else ""
-    no_target_now = {run.node for run in attempts if run.reason == run_reasons.NO_TARGET}
-    no_target_ever = {run.node for run in progress.runs if run.id.step == step and run.reason == run_reasons.NO_TARGET}
+    no_target_this_iteration = {run.node for run in attempts if run.reason == run_reasons.NO_TARGET}
+    no_target_any_iteration = {
+        run.node for run in progress.runs if run.id.step == step and run.reason == run_reasons.NO_TARGET
+    }
     return min(
         candidates,
         key=lambda name: (
-            name in no_target_now,
-            name in no_target_ever,
+            name in no_target_this_iteration,
+            name in no_target_any_iteration,
             name == last_failed_node,
             round_.runs_per_node.get(name, 0),
             name,
@@ -472,6 +494,7 @@ def _least_loaded_node(round_: PlanningRound, progress: Progress, step: int, slo
 def is_offer_expired(state: ClusterState, now_ms: int, run: Run) -> bool:
     """Return whether a planned run has waited too long for a node to request it.
 
-    Nodes cannot request runs while there is no leader, so the timeout restarts with each new leader.
+    The timeout restarts whenever a node requests the run but has to wait because of a limit (`deferred_ms`). It also
+    restarts with each new leader, because nodes cannot request runs while there is no leader.
     """
     return now_ms - max(run.planned_ms, run.deferred_ms, state.leader_ms) > limits.OFFER_TIMEOUT * 1000
