@@ -24,7 +24,8 @@ def absolute_path(path: Path | str) -> Path:
     """Return the absolute path, with `~` expanded.
 
     Raises:
-        HostEnvironmentError: The user has no home directory, as with a nameless user id in a container.
+        HostEnvironmentError: The user has no home directory. This happens in a container whose user ID has no entry in
+            /etc/passwd.
     """
     try:
         return Path(path).expanduser().absolute()
@@ -38,7 +39,7 @@ def absolute_path(path: Path | str) -> Path:
 def write_atomically(path: Path, data: bytes) -> None:
     """Replace a file atomically: after a crash at any moment, it holds either the old or the new content.
 
-    When this returns, the content and the name are on stable storage. Only the owner can read the file.
+    When this returns, the content and the directory entry are on stable storage. Only the owner can read the file.
 
     Raises:
         HostEnvironmentError: The file cannot be written.
@@ -67,7 +68,10 @@ def write_synced(path: Path, data: bytes, flags: int = os.O_TRUNC) -> None:
 
 
 def write_all(descriptor: int, data: bytes) -> None:
-    """Call write(2) until the kernel has all data, which then survives a crash of the process. Raises OSError."""
+    """Write all of `data`, repeating write(2) after partial writes. Raises OSError.
+
+    The data is not synced, so it survives a crash of the process but not necessarily a crash of the machine.
+    """
     view = memoryview(data)
     while view:
         view = view[os.write(descriptor, view) :]
@@ -89,7 +93,7 @@ def read_regular_file(path: Path, max_bytes: int) -> bytes:
 
 
 def read_text(path: Path) -> str:
-    """Read a user-supplied file as UTF-8. Raises `UsageError` as `read_bytes` does, and for invalid UTF-8."""
+    """Read a user-supplied file as UTF-8. Raises `UsageError` if `read_bytes` fails or the data is not valid UTF-8."""
     data = read_bytes(path)
     try:
         return data.decode("utf-8-sig")
@@ -124,10 +128,11 @@ def read_bytes(path: Path) -> bytes:
 
 
 def directory_id(folder: Path) -> str:
-    """Return a string that identifies a directory on this machine, for use in machine-wide names.
+    """Return a string that identifies a directory uniquely on this machine.
 
-    The path is not enough: containers that share a network, a process namespace or /run may each have their own
-    directory at the same path.
+    The string is used to name resources that are visible across the whole machine. The directory's path would not be
+    unique: containers that share a network, a process namespace or /run may each have their own directory at the same
+    path.
     """
     status = folder.stat()
     return f"{status.st_dev}:{status.st_ino}"
@@ -135,7 +140,10 @@ def directory_id(folder: Path) -> str:
 
 @contextlib.contextmanager
 def short_socket_path(path: Path) -> Iterator[str]:
-    """Yield a path to a Unix socket that fits the kernel's length limit. Raises OSError."""
+    """Yield a path to the Unix socket at `path` that is short enough for the kernel. Raises OSError.
+
+    A path that is too long is replaced with one through /proc/self/fd, which is valid only within the context.
+    """
     if len(os.fsencode(path)) <= _MAX_SOCKET_PATH_BYTES:
         yield str(path)
         return

@@ -1,7 +1,8 @@
 """Hints, which tell a user what to do about an error.
 
-Fixed advice is a plain string. If a program needs parts of a hint, such as a command to run or a probable spelling, the
-hint is a dataclass with a stable `code`. `str(hint)` gives the text of either kind, and no code parses that text.
+A hint that is only meant to be read is a plain string. If a program needs parts of a hint, such as a command to run or
+a suggested spelling, the hint is a dataclass whose `code` attribute is a stable identifier. `str(hint)` gives the text
+of either kind. That text is for people, and is never parsed.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ HINT_KEYS: Final = ("hint", "hintDetails")
 
 @dataclass(frozen=True)
 class RunCommand:
-    """A command that corrects the problem, with the words that introduce it."""
+    """A hint to run a `command` that corrects the problem. `purpose` is the text that is shown before the command."""
 
     code: ClassVar[str] = "run-command"
     purpose: str
@@ -28,7 +29,7 @@ class RunCommand:
 
 @dataclass(frozen=True)
 class InspectWith:
-    """A command that changes nothing and shows `subject`, optionally preceded by other advice."""
+    """A hint to run a read-only `command` that displays `subject`. Any `advice` is shown before the command."""
 
     code: ClassVar[str] = "inspect"
     command: str
@@ -58,7 +59,7 @@ class DidYouMean:
 
 @dataclass(frozen=True)
 class ValidChoices:
-    """All words that would have been accepted."""
+    """A hint that lists all values that would have been accepted."""
 
     code: ClassVar[str] = "valid-choices"
     choices: tuple[str, ...]
@@ -85,7 +86,8 @@ def encode_hint(hint: Hint) -> dict[str, Any]:
 def decode_hint(document: Mapping[str, Any]) -> Hint | None:
     """Return the hint that `encode_hint` put into a document, or None if the document has none.
 
-    A hint from another release, whose code or fields are unknown here, is returned as its text.
+    Another version of raftchaos may send a hint with an unknown `code` or unknown fields. Such a hint is returned as
+    plain text.
     """
     text: str | None = document.get("hint")
     details = document.get("hintDetails")

@@ -1,8 +1,10 @@
-"""The asynchronous HTTP client, built on aiohttp, which sends each request once. See also `blocking_http`.
+"""An asynchronous HTTP client that is built on aiohttp and never resends a request.
 
 By default, aiohttp silently resends GET, PUT, DELETE and other idempotent requests when a connection closes without a
 response. That would mislead code that counts attempts or needs to know whether its request took effect. Callers that
 want a retry do it themselves.
+
+The synchronous client is in `blocking_http`.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ def http_session(base_url: str | None = None, **options: Any) -> aiohttp.ClientS
 
 
 async def _prevent_retry(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """Send a request, and replace the errors that would make aiohttp retry it with `NoResponseError`."""
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:
@@ -52,7 +55,10 @@ def describe_request_error(error: Exception) -> str:
 
 
 def describe_connect_error(error: OSError) -> str:
-    """Return the system's reason for a failed connection, without the address that asyncio and others add."""
+    """Return the operating system's reason for a failed connection.
+
+    The result omits the address that libraries such as asyncio add to the error message.
+    """
     if isinstance(error, socket.gaierror):
         return "the host name cannot be resolved"
     if error.errno:

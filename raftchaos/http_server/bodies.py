@@ -1,4 +1,7 @@
-"""Reads HTTP request bodies within limits on size and time. This happens only after authentication."""
+"""Read HTTP request bodies within limits on size and time.
+
+The server reads a body only after it has authenticated the client.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ async def read_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_
     if "Content-Encoding" in request.headers:
         raise UsageError("compressed request bodies are not supported", hint="send the body without Content-Encoding")
     content = request.content
-    # A body that arrived together with the headers needs no waiting.
+    # If the whole body has already arrived, read it at once, without setting up a timeout.
     data = content.read_nowait() if content.is_eof() else b""
     try:
         if not content.at_eof():

@@ -1,8 +1,10 @@
-"""Fair sharing of a peer's resources among API callers, so that a greedy caller delays only itself.
+"""Fair sharing of resources among API callers, so that a caller that sends too many requests delays only itself.
+
+A *caller* is an authenticated client of the *peer*, the raftchaos daemon. A caller is *privileged* if it has more than
+read-only access. A *claimant* is the pair `(is_privileged, caller_name)`.
 
 `SlotPool` shares a fixed number of *slots*, each of which permits one expensive request. `CpuBudget` shares CPU time,
-and `SingleFlight` coalesces concurrent reads. A caller is *privileged* if it may do more than read. A *claimant* is the
-pair `(is_privileged, caller_name)`.
+and `SingleFlight` coalesces concurrent reads.
 """
 
 from __future__ import annotations
@@ -24,17 +26,17 @@ T = TypeVar("T")
 _CPU_SHARE: Final = 0.2
 """The fraction of the main thread's time that all read-only callers may use together."""
 _BURST_SECONDS: Final = 0.5  # Callers may use this much CPU time in a burst before they have to wait.
-# The debt is the CPU time that callers have used and that has not drained yet. Event streams keep adding to it while
-# requests wait, so it is capped to keep the wait finite.
+# The debt is the level of the leaky bucket in `CpuBudget`: CPU time that callers have used and that has not drained
+# yet. Open event streams keep adding to the debt while new requests wait, so it is capped to keep the wait finite.
 _MAX_DEBT_SECONDS: Final = 2.5
 
 
 class SingleFlight(Generic[T]):
-    """A read of the machine's state that concurrent callers share (request coalescing).
+    """A wrapper that lets concurrent callers share one read of the machine's state (request coalescing).
 
-    Reading the state and reverting a fault use the same system tools. Only one read runs at a time, so a revert waits
-    for at most one read, however many callers there are. A caller never gets the result of a read that started before
-    its call.
+    Reverting a fault needs the same system tools as reading the state, so it may have to wait for reads. Only one read
+    runs at a time, which limits that wait to one read, however many callers there are. A caller never gets the result
+    of a read that started before its call.
     """
 
     def __init__(self, read: Callable[[], Awaitable[T]]) -> None:
@@ -59,17 +61,17 @@ class SingleFlight(Generic[T]):
 def eviction_order(owners: Mapping[Slot, Hashable]) -> list[Slot]:
     """Return slots in the order in which to evict them.
 
-    The owner with the most slots loses one first, starting with its least recently used slot.
+    Each eviction takes the least recently used slot of the owner that has the most slots at that point.
 
     Args:
-        owners: The owner of each slot, ordered from least to most recently used.
+        owners: The owner of each slot, with the slots ordered from least to most recently used.
     """
     counts: Counter[Hashable] = Counter()
-    ranks = {}
+    recency_ranks = {}
     for slot in reversed(list(owners)):
         counts[owners[slot]] += 1
-        ranks[slot] = counts[owners[slot]]
-    return sorted(owners, key=lambda slot: -ranks[slot])
+        recency_ranks[slot] = counts[owners[slot]]
+    return sorted(owners, key=lambda slot: -recency_ranks[slot])
 
 
 class SlotPool:
@@ -80,6 +82,7 @@ class SlotPool:
     """
 
     def __init__(self) -> None:
+        # Each slot is represented by its `on_preempt` callback, which maps to the claimant that holds the slot.
         self._owners: dict[Callable[[], object], tuple[bool, str]] = {}
 
     def __len__(self) -> int:
@@ -106,7 +109,10 @@ class SlotPool:
             self._owners.pop(on_preempt, None)
 
     def _preempt_for(self, claimant: tuple[bool, str], capacity: int) -> None:
-        """Free a slot by preempting an owner whose priority would still be below the claimant's afterward."""
+        """Free a slot for the claimant by preempting an owner with a lower priority. Raises `Busy` if there is none.
+
+        The claimant's priority is computed as if it already held the additional slot.
+        """
         slot_counts = Counter(self._owners.values())
         # Privileged callers have the higher priority. Among equals, so does the caller with fewer slots.
         claimant_is_privileged, _ = claimant
@@ -161,11 +167,11 @@ class CpuBudget:
         return await _MeteredAwaitable(awaitable, self)
 
     async def run_in_thread(self, claimant: tuple[bool, str], function: Callable[..., T], *arguments: Any) -> T:
-        """Run a slow function in the callers' worker thread, and charge its CPU time to the budget.
+        """Run a slow function in the worker thread, and charge its CPU time to the budget.
 
-        Each caller may run one call at a time, and privileged callers do not wait for the budget. The callers have one
-        thread to themselves, so they never delay the peer's own threaded work, such as saving an emergency stop to
-        disk.
+        Each caller may run one function at a time, and privileged callers do not wait for the budget. All callers share
+        one worker thread that is used for nothing else. They therefore never delay what the peer runs in its other
+        threads, such as saving an emergency stop to disk.
         """
         is_privileged, caller = claimant
         async with (
@@ -227,4 +233,7 @@ def _call_with_cpu_time(function: Callable[..., T], arguments: tuple[Any, ...]) 
 
 _WORKER_THREAD: Final = ThreadPoolExecutor(1, "callers")
 WORKER_THREAD_BUDGET: Final = CpuBudget()
-"""The budget of the worker thread, which holds the GIL and so stalls the main thread while it computes."""
+"""The budget for functions that run in the worker thread.
+
+That thread needs a budget because it holds the GIL while it computes, which stalls the main thread.
+"""

@@ -28,7 +28,7 @@ def problem_response(error: RaftchaosError, *, status: int = 0) -> web.Response:
 
 @web.middleware
 async def problem_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Convert the exceptions of a handler into responses."""
+    """Convert the exceptions of a handler into responses. Connection resets and timeouts are left to aiohttp."""
     try:
         return await handler(request)
     except RaftchaosError as error:
@@ -44,7 +44,7 @@ async def problem_middleware(request: web.Request, handler: Handler) -> web.Stre
 
 
 def _http_exception_response(request: web.Request, error: web.HTTPException) -> web.StreamResponse:
-    """Return the response for an error of aiohttp itself, such as an unknown path, a wrong method or a large body."""
+    """Return the response for an error that aiohttp raised, such as an unknown path or an oversized body."""
     path = request.path[:200]
     if isinstance(error, web.HTTPMethodNotAllowed):
         allowed_methods = ", ".join(sorted(error.allowed_methods))

@@ -20,7 +20,8 @@ from raftchaos.http_server.fair_queue import eviction_order
 from raftchaos.identity.tls_listener import TlsListener
 
 _KEEPALIVE_TIMEOUT_SECONDS: Final = 75.0
-# The rest of a rejected body is drained for this long, so that the client can read the response.
+# After rejecting a request, the server reads and discards the rest of its body for this long, so that the client can
+# read the response.
 _LINGER_SECONDS: Final = 1.0
 
 log = logging.getLogger(__name__)
@@ -30,7 +31,7 @@ BACKLOG: Final = 512
 MAX_TLS_HANDSHAKES: Final = 256  # The limit on concurrent TLS handshakes.
 # A server uses at most 1/8 of the file descriptors, which leaves enough for other ports, Raft and files.
 _FD_SHARE_DIVISOR: Final = 8
-# 1/16 of the connections is reserved for new ones that have not had time to authenticate.
+# Up to 1/16 of the connection limit is reserved for new connections that have not had time to authenticate.
 _NEW_CONNECTION_DIVISOR: Final = 16
 
 _TLS_REQUIRED_BODY: Final = b"this port requires TLS: use https://, not http://\n"
@@ -55,9 +56,9 @@ class HttpServer:
         self._caller_by_connection: dict[web.RequestHandler, str] = {}  # The most recently used connection comes last.
 
     def mark_authenticated(self, request: web.Request, caller: str) -> None:
-        """Record which caller (authenticated client) uses a request's connection.
+        """Record that a request's connection belongs to `caller`, an authenticated client.
 
-        Such a connection is closed only after the unauthenticated ones.
+        When the server is full, it closes older unauthenticated connections before it closes authenticated ones.
         """
         self._caller_by_connection.pop(request.protocol, None)
         self._caller_by_connection[request.protocol] = caller
@@ -125,8 +126,9 @@ class HttpServer:
     def _evict_connections(self, min_count: int) -> None:
         """Close enough connections to admit a new one, but at least `min_count`.
 
-        Older unauthenticated connections go first, oldest first. Next come the connections of the caller that has the
-        most. The newest unauthenticated connections go last, because they may be about to authenticate.
+        Unauthenticated connections are closed first, starting with the oldest. Authenticated connections are next,
+        starting with those of the caller that has the most. The newest unauthenticated connections are an exception:
+        they are closed last, because they may be about to authenticate.
         """
         assert self._server is not None
         transports = {
@@ -138,6 +140,7 @@ class HttpServer:
             connection: caller for connection, caller in self._caller_by_connection.items() if connection in transports
         }
         anonymous = [connection for connection in transports if connection not in self._caller_by_connection]
+        # The unauthenticated connections are ordered by age. Those from this index on are closed last.
         newest_start = max(len(anonymous) - _max_connections() // _NEW_CONNECTION_DIVISOR, 0)
         order = [*anonymous[:newest_start], *eviction_order(self._caller_by_connection), *anonymous[newest_start:]]
         excess_count = len(transports) + 1 - _max_connections()
@@ -152,12 +155,13 @@ def _max_connections() -> int:
 
 
 class _ClientErrorFilter(logging.Filter):
-    """A log filter that drops errors about invalid HTTP and broken connections. Any client could flood the log with
-    them.
+    """A log filter that drops errors about invalid HTTP and broken connections.
+
+    Otherwise, any client could flood the log with such errors.
     """
 
     def filter(self, record: logging.LogRecord) -> bool:
-        """Return False for a request that could not be parsed or whose connection has closed."""
+        """Return False if the record is about a request that could not be parsed or whose connection has closed."""
         error = record.exc_info[1] if record.exc_info else None
         if isinstance(error, HttpProcessingError):
             # Log only the type, because the message may quote a header that holds a token.

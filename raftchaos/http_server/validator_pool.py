@@ -1,8 +1,9 @@
-"""Validation of experiment documents in worker processes, which are killed if they exceed their limits.
+"""Validation of experiment documents in worker processes, which are killed if they exceed their resource limits.
 
-A *caller* is an authenticated API client. Its document can be expensive to validate, and must not stall the main
-process. The workers are forked by a *fork server* that has all modules loaded. The fork server is started by `prepare`,
-or else when the first document arrives. The main process exchanges only length-prefixed JSON with the workers.
+A *caller* is an authenticated API client. Validating a caller's document can be expensive, so doing it in the main
+process could stall that process. The workers are forked by a *fork server* that has all modules loaded. The fork server
+is started by `prepare`, or else when the first document arrives. The main process exchanges only length-prefixed JSON
+with the workers.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ class Submission(Record, frozen=True):
 
     orchestration: ResolvedOrchestration
     schedule: Schedule | None
-    """The schedule, or None to run the experiment at once. The schedule embeds only the experiment's first step."""
+    """The schedule, or None to run the experiment at once.
+
+    The schedule contains its own copy of the experiment, which is truncated to the first step.
+    """
 
 
 class ValidatorPool:
@@ -83,11 +87,12 @@ class ValidatorPool:
     ) -> T:
         """Call a module-level function in a worker process, and return its result or raise its error.
 
-        The arguments must be plain data.
+        The arguments must be serializable as JSON.
 
         Raises:
-            Busy: The caller's earlier documents, or the load on the machine, delayed the call for too long.
-            TooLarge: The worker exceeded its resource limits, or its result is larger than a Raft command may be.
+            Busy: The call timed out, because the same client's earlier documents were still being validated or the
+                machine is overloaded.
+            TooLarge: The worker exceeded its resource limits, or the result is too large for an entry of the Raft log.
         """
         caller_lock = self._caller_locks.setdefault(caller, asyncio.Lock())
         try:
@@ -131,7 +136,8 @@ _idle_workers: Final[list[socket.socket]] = []
 
 def prepare() -> None:
     """Start a worker ahead of the first document, without waiting for it."""
-    with contextlib.suppress(OSError):  # The first validation retries, and reports the error to its caller.
+    # If this fails, the first validation tries again and reports the error.
+    with contextlib.suppress(OSError):
         _idle_workers.append(_spawn_worker())
 
 
@@ -173,7 +179,11 @@ def _is_complete(response: bytearray) -> bool:
 
 
 def _spawn_worker() -> socket.socket:
-    """Fork a new worker and return the connection to it. Start the fork server first if it is not running."""
+    """Fork a new worker and return the connection to it. Start the fork server first if it is not running.
+
+    The fork server forks a worker for each socket that it receives. Passing a socket requires at least one byte of
+    data, so `STATUS_OK` is sent as a placeholder.
+    """
     global _fork_server
     connection, worker_end = socket.socketpair()
     connection.setblocking(False)
@@ -226,6 +236,7 @@ def check_text(text: str) -> CheckAnswer:
 
 
 def _problem_view(problem: Mapping[str, Any]) -> ProblemView:
+    """Convert a validation problem to its API form. `found` describes what the document has instead of `expected`."""
     return ProblemView(
         line=problem["line"] or 1,
         path=problem["path"],

@@ -31,7 +31,8 @@ UNLIMITED_VALIDITY: Final = (
 
 A CA is valid until it is replaced, even if it was created on a machine with a wrong clock.
 """
-# Certificates are backdated, because a client's clock may be behind and the signer's ahead.
+# The validity of a certificate starts this long before it is issued, because a client's clock may be slow or the
+# signer's clock may be fast.
 BACKDATE_SECONDS: Final = 30 * 24 * 3600.0
 RENEWAL_FRACTION: Final = 0.5  # A certificate is renewed after this fraction of its lifetime.
 MAX_HOST_NAMES: Final = 16
@@ -69,7 +70,7 @@ def load_key(pem: bytes, source: str) -> ec.EllipticCurvePrivateKey:
 
 
 def create_csr(key: ec.EllipticCurvePrivateKey, name: str) -> bytes:
-    """Create a certificate signing request (PKCS #10, PEM). Signers use only its public key."""
+    """Create a certificate signing request (PKCS #10, PEM). The CA uses only the public key from it."""
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
     csr = x509.CertificateSigningRequestBuilder().subject_name(subject).sign(key, hashes.SHA256())
     return csr.public_bytes(serialization.Encoding.PEM)
@@ -101,7 +102,10 @@ def public_key_digest(key: ec.EllipticCurvePublicKey) -> str:
 def check_chain(
     chain: str, subject: Subject, key: ec.EllipticCurvePublicKey, trusted: Sequence[x509.Certificate]
 ) -> None:
-    """Raise Refused unless a chain (PEM) is for this subject and key, and is signed by a trusted CA."""
+    """Raise `Refused` unless the first certificate in `chain` (PEM) has this subject and public key.
+
+    It must also be signed by the second certificate in the chain, which must be one of the `trusted` CAs.
+    """
     certificates = load_certificates(chain.encode(), "the certificate")
     leaf, *issuers = certificates
     if not issuers or issuers[0] not in trusted:
@@ -160,7 +164,8 @@ class Validity:
     def is_renewal_due(self, now: float) -> bool:
         """Return whether half of the lifetime has passed, or the certificate is not valid yet.
 
-        A certificate that is not valid yet means that a clock was wrong when it was issued, or is wrong now.
+        The lifetime counts from the time of issue, without the backdating. If a certificate is not valid yet, either
+        the signer's clock was wrong at that time or the local clock is wrong now.
         """
         lifetime = self.not_after - self.not_before - BACKDATE_SECONDS
         renew_at = self.not_before + BACKDATE_SECONDS + lifetime * RENEWAL_FRACTION
@@ -234,11 +239,15 @@ class CertificateAuthority:
         return fingerprint_of(self.certificate)
 
     def sign(self, request: bytes, subject: Subject, *, hosts: Sequence[str], now: float, seconds: float) -> bytes:
-        """Issue a certificate for the key of a signing request. Return it and then the CA's certificate, as PEM.
+        """Issue a certificate for the public key in a signing request.
 
         Args:
-            hosts: Host names and addresses to include, which clients other than raftchaos check.
+            hosts: Host names and addresses to include in the certificate of a peer (a raftchaos daemon). Only
+                third-party clients verify them.
             seconds: The lifetime of the certificate.
+
+        Returns:
+            The new certificate followed by the CA's certificate, as PEM.
 
         Raises:
             UsageError: The request is invalid.
@@ -274,18 +283,18 @@ def create_server_certificate(
 ) -> tuple[bytes, bytes]:
     """Create a key and a server certificate for these hosts, and return both as PEM.
 
-    By default the certificate never expires and is self-signed, so clients have to be given a copy to trust.
+    By default, the certificate never expires and is self-signed. Clients then need a copy of it in their trust store.
 
     Args:
         seconds: The lifetime of the certificate, counted from `now`.
-        authority: A CA that signs the certificate instead.
+        authority: The CA that signs the certificate, or None for a self-signed certificate.
     """
     key = new_key()
-    # OpenSSL looks up trusted certificates by name, so each name must be unique.
+    # OpenSSL looks up trusted certificates by subject name, so the key's digest is added to make that name unique.
     key_id = public_key_digest(key.public_key())[:16]
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"raftchaos {key_id}")])
     issuer = name if authority is None else authority.certificate.subject
-    signer = key if authority is None else authority.key
+    signing_key = key if authority is None else authority.key
     period = (
         UNLIMITED_VALIDITY
         if seconds == math.inf
@@ -298,9 +307,9 @@ def create_server_certificate(
         .add_extension(x509.SubjectAlternativeName(subject_alt_names(hosts)), critical=False)
     )
     if authority is not None:
-        authority_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
+        authority_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signing_key.public_key())
         builder = builder.add_extension(authority_key_id, critical=False)
-    return key_to_pem(key), certificate_to_pem(builder.sign(signer, hashes.SHA256()))
+    return key_to_pem(key), certificate_to_pem(builder.sign(signing_key, hashes.SHA256()))
 
 
 def _builder(

@@ -1,12 +1,13 @@
 """Find control groups (cgroups), create them for stressors, and limit their disk I/O.
 
 The *current* cgroups are those of this process or, within `use_cgroups_of`, those of a container. /proc/PID/cgroup
-gives the cgroups' paths but not their mount points: a container may have its own cgroup mounted as the root, and a
-process in a cgroup namespace may see the host's mount. Every mount is therefore tried, and a directory counts only if
-it lists the process as a member.
+gives the path of each cgroup, but not where to find it in the file system. A container may have its own cgroup mounted
+as the root, and a process in a cgroup namespace may see the host's mount. This module therefore searches every cgroup
+mount, and accepts a directory only if its `cgroup.procs` file lists the process.
 
-Where the machine allows it, each *stressor* (the processes that consume a resource for a fault) gets its own cgroup, so
-that all of its processes can be killed at once. That cgroup lies below the cgroup of the *peer*, the raftchaos daemon.
+A *stressor* is the group of processes that consume a resource for a fault. Where the machine allows it, each stressor
+gets its own cgroup, so that all of its processes can be killed at once. That cgroup is a child of the cgroup of the
+*peer*, the raftchaos daemon.
 
 Disk I/O is limited through `io.max` and measured through `io.stat` of cgroup v2.
 """
@@ -25,6 +26,7 @@ from typing import Final
 UNIFIED: Final = ""
 """The controller name that selects the cgroup v2 hierarchy itself."""
 _CGROUP_OWNER_PID: Final[ContextVar[int]] = ContextVar("cgroup_owner_pid", default=0)
+"""The PID of the process whose cgroups are the current ones, or 0 for this process."""
 _INIT_PROC_DIR: Final = "/proc/1"
 
 _CGROUP_PREFIX: Final = "raftchaos-"
@@ -53,7 +55,10 @@ def uses_other_process() -> bool:
 
 
 def current_cgroup_dirs() -> list[str]:
-    """Return the current cgroup's directory in each hierarchy. A process that joins them all gets all limits."""
+    """Return the directory of the current cgroup in each hierarchy.
+
+    A process that joins all of these cgroups is subject to all of their limits.
+    """
     cgroup_text = Path(f"/proc/{_CGROUP_OWNER_PID.get() or 'self'}/cgroup").read_text()
     # Each line is `ID:CONTROLLERS:PATH`. The first controller is enough to identify the hierarchy.
     controller_lists = (line.split(":", 2)[1] for line in cgroup_text.splitlines())
@@ -72,7 +77,8 @@ def cgroup_ancestry(controller: str) -> tuple[Path, ...]:
         cgroup_text = Path(f"/proc/{other_pid or 'self'}/cgroup").read_text()
         mounts = Path("/proc/self/mountinfo").read_text()
         ancestry = _find_ancestry(controller, cgroup_text, mounts, other_pid or os.getpid())
-        if other_pid and not ancestry:  # Inside a container, v1 shows only that container's cgroups.
+        # In a container, the v1 mounts show only that container's cgroups, so try the mounts of init instead.
+        if other_pid and not ancestry:
             mounts = Path(f"{_INIT_PROC_DIR}/mountinfo").read_text()
             ancestry = _find_ancestry(controller, cgroup_text, mounts, other_pid, f"{_INIT_PROC_DIR}/root")
     except OSError:
@@ -90,7 +96,11 @@ def read_integer(path: Path) -> int | None:
 
 @functools.lru_cache(64)
 def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, root_prefix: str = "") -> tuple[Path, ...]:
-    """Find a cgroup's ancestry in `mounts`, the text of a mountinfo file. Mount points lie under `root_prefix`."""
+    """Return the directories of a process's cgroup and its visible ancestors, innermost first.
+
+    `cgroup_text` is the content of /proc/PID/cgroup, and `mounts` is the content of a mountinfo file. `root_prefix` is
+    prepended to each mount point.
+    """
     path_by_controller: dict[str, str] = {}
     for line in cgroup_text.splitlines():
         _, controllers, path = line.split(":", 2)
@@ -100,8 +110,12 @@ def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, roo
     ancestries = []
     for line in mounts.splitlines():
         mount_fields, _, filesystem_fields = line.partition(" - ")
-        kind, _, options = filesystem_fields.split(" ")[:3]
-        is_right_hierarchy = (kind == "cgroup" and controller in options.split(",")) if is_v1 else kind == "cgroup2"
+        filesystem_type, _, options = filesystem_fields.split(" ")[:3]
+        is_right_hierarchy = (
+            (filesystem_type == "cgroup" and controller in options.split(","))
+            if is_v1
+            else filesystem_type == "cgroup2"
+        )
         if path and is_right_hierarchy:
             root, mount_point = (field.replace("\\040", " ") for field in mount_fields.split(" ")[3:5])
             ancestries.append(_ancestry_in_mount(Path(root_prefix + mount_point), root, path, pid))
@@ -109,6 +123,7 @@ def _find_ancestry(controller: str, cgroup_text: str, mounts: str, pid: int, roo
 
 
 def _ancestry_in_mount(mount_point: Path, root: str, path: str, pid: int) -> tuple[Path, ...]:
+    """Return the directories of the cgroup at `path` and its ancestors in one mount, or () if it is not there."""
     for folder in _candidate_dirs(mount_point, root, path):
         try:
             is_member = str(pid) in (folder / "cgroup.procs").read_text().split()
@@ -120,10 +135,14 @@ def _ancestry_in_mount(mount_point: Path, root: str, path: str, pid: int) -> tup
 
 
 def _candidate_dirs(mount_point: Path, root: str, path: str) -> Iterator[Path]:
-    """Yield the possible directories of a cgroup below a mount that shows the hierarchy from `root` down."""
+    """Yield the directories in a mount that could belong to the cgroup at `path`.
+
+    `root` is the path of the cgroup that appears at `mount_point`.
+    """
     if os.path.commonpath((root, path)) == root:
         yield mount_point / os.path.relpath(path, root)
-    if root.startswith("/.."):  # The mount starts above this cgroup namespace, whose name is unknown.
+    # The mount starts above the cgroup namespace. The directories in between are unknown, so match any name.
+    if root.startswith("/.."):
         yield from mount_point.glob("/".join("*" for _ in root.strip("/").split("/")) + path.rstrip("/"))
     yield mount_point
 
@@ -139,9 +158,10 @@ def unified_mount_point() -> Path | None:
 
 
 def stressor_cgroup_path(token: str) -> str | None:
-    """Return the path for a stressor's cgroup, or None if the peer may not create one.
+    """Return the path for a stressor's cgroup, or None if the peer lacks the permission to create one.
 
-    The cgroup lies below the peer's, so the peer's limits apply to it too.
+    `token` is the stressor's unique ID. The cgroup is a child of the peer's cgroup, so the peer's limits apply to it
+    too.
     """
     ancestry = cgroup_ancestry(UNIFIED)
     return str(ancestry[0] / f"{_CGROUP_PREFIX}{token}") if ancestry and os.access(ancestry[0], os.W_OK) else None
@@ -155,7 +175,7 @@ def create_cgroup(path: str) -> None:
 
 
 def join_cgroup(path: str) -> None:
-    """Move the current process into a cgroup. Raises `OSError`."""
+    """Move this process into a cgroup. Raises `OSError`."""
     with open(f"{path}/cgroup.procs", "w") as file:
         file.write("0")
 
@@ -184,22 +204,22 @@ def remove_cgroup(path: str) -> None:
 
 
 def disk_device(path: str) -> str:
-    """Return `MAJOR:MINOR` of the whole disk that holds a path, since a partition cannot be limited.
+    """Return `MAJOR:MINOR` of the whole disk that holds a path, because `io.max` does not accept partitions.
 
     Raises:
         OSError: The path does not exist.
         ValueError: The path is not on a disk.
     """
-    number = os.stat(path).st_dev
-    major = os.major(number)
-    minor = os.minor(number)
+    device_number = os.stat(path).st_dev
+    major = os.major(device_number)
+    minor = os.minor(device_number)
     if major == 0:
         major, minor = _backing_device(f"{major}:{minor}")
-    block = Path(f"/sys/dev/block/{major}:{minor}")
-    if not block.exists():
+    sysfs_dir = Path(f"/sys/dev/block/{major}:{minor}")
+    if not sysfs_dir.exists():
         raise ValueError("it is not backed by a disk")
-    if (block / "partition").exists():
-        return (block.resolve().parent / "dev").read_text().strip()
+    if (sysfs_dir / "partition").exists():
+        return (sysfs_dir.resolve().parent / "dev").read_text().strip()
     return f"{major}:{minor}"
 
 
@@ -222,16 +242,18 @@ def read_io_stat(cgroup: Path, device: str) -> dict[str, int]:
 
 
 def io_since(cgroup: Path, device: str, before: Mapping[str, int]) -> dict[str, int]:
-    """Return the bytes read and written since the counters were at `before`. Raises `OSError`."""
+    """Return the bytes read and written since `before`, an earlier result of `read_io_stat`. Raises `OSError`."""
     current = read_io_stat(cgroup, device)
     delta = {key: max(current[key] - int(before.get(key, 0)), 0) for key in ("rbytes", "wbytes")}
     return {"read_bytes": delta["rbytes"], "written_bytes": delta["wbytes"]}
 
 
 def may_have_throttled(limits: Mapping[str, int], delta: Mapping[str, int]) -> bool:
-    """Return whether the limits may have slowed down the I/O in `delta`, which spans at least half a second.
+    """Return whether I/O limits may have slowed down a cgroup during a polling interval.
 
-    The kernel throttles in time slices, and does not delay I/O that fits into a single slice.
+    `delta` is the increase of the `read_io_stat` counters during the interval, which lasts at least half a second. The
+    kernel enforces the per-second `limits` in time slices, so it does not delay I/O that stays within the allowance of
+    a single slice.
     """
     return any(delta[_STAT_KEY_BY_LIMIT[key]] > limit * _THROTTLE_SLICE_SECONDS for key, limit in limits.items())
 
@@ -245,7 +267,10 @@ def _read_device_entry(path: Path, device: str) -> dict[str, str]:
 
 
 def _backing_device(number: str) -> tuple[int, int]:
-    """Return the device behind a file system with an anonymous device number (btrfs). Raises `ValueError`."""
+    """Return the major and minor number of the real device behind the anonymous device `number` (`MAJOR:MINOR`).
+
+    File systems such as btrfs report anonymous device numbers. Raises `ValueError` if there is no real device.
+    """
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         _, _, mount_device, *fields = line.split(" ")
         source = fields[fields.index("-") + 2]  # The separator is followed by the type and the source.

@@ -1,7 +1,7 @@
 """The `clock_offset` fault, which uses libfaketime to run a command with a shifted clock.
 
-The command runs as a *stressor*: in a worker process that exits when the fault ends. The fault's parameters are defined
-in `raftchaos.model.faults.host.clock_offset`.
+The command is started by a *stressor*, code that runs in a worker process until the fault ends. The fault's parameters
+are defined in `raftchaos.model.faults.host.clock_offset`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,11 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
     """A fault that runs a command under libfaketime. Its target is `command:<file name>`."""
 
     def unsupported_reason(self) -> str | None:
-        """Return why the fault is unsupported, if libfaketime or the plug-in directory is missing."""
+        """Return why the fault cannot run on this machine, or None if it can.
+
+        The fault needs libfaketime, which the base class checks for, and the plug-in directory, which holds the
+        commands that may be run.
+        """
         library_problem = super().unsupported_reason()
         plugins_problem = (
             None
@@ -31,7 +35,7 @@ class ClockOffset(StressorFault[ClockOffsetParameters]):
         return "; ".join(problem for problem in (library_problem, plugins_problem) if problem) or None
 
     def resolve(self, parameters: ClockOffsetParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the command as the target, provided that it exists and no other user can modify it."""
+        """Return the command as the target. Its executable must exist, and must not be writable by other users."""
         path = plugin_executable(self._host.plugins, parameters.command[0])
         return (make_target_name("command", path.name),)
 

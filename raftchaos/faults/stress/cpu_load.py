@@ -1,7 +1,7 @@
 """The `cpu_load` fault, which keeps CPUs busy.
 
-The busy processes form the *stressor*, which runs outside the main process. The fault's parameters are defined in
-`raftchaos.model.faults.host.cpu_load`.
+The load comes from the *stressor*, a group of busy processes that are separate from the raftchaos daemon. The fault's
+parameters are defined in `raftchaos.model.faults.host.cpu_load`.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ class CpuLoad(StressorFault[CpuLoadParameters]):
         """Return one target for all of the machine's CPUs, or one per pod."""
 
         def check_target(pod: Pod | None) -> str:
-            workers, _ = _plan_workers(parameters)
-            headroom.check_process_headroom(workers)
+            worker_count, _ = _plan_workers(parameters)
+            headroom.check_process_headroom(worker_count)
             return resource_target("cpu", pod)
 
         return self.resolve_targets(node, check_target)
@@ -33,13 +33,13 @@ class CpuLoad(StressorFault[CpuLoadParameters]):
     def dry_run(self, parameters: CpuLoadParameters, target: str) -> str:
         """Describe how much CPU time the fault would consume."""
         with self.limits_of(target):
-            workers, percent = _plan_workers(parameters)
-        return f"keeps {workers} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
+            worker_count, percent = _plan_workers(parameters)
+        return f"keeps {worker_count} of {os.cpu_count()} CPUs busy for {percent:.3g} % of their time"
 
     def stressor_parameters(self, parameters: CpuLoadParameters, target: str, files: list[str]) -> dict[str, Any]:
         """Return the number of busy processes and the percentage of time for which each is busy."""
-        workers, percent = _plan_workers(parameters)
-        return {"workers": workers, "percent": percent}
+        worker_count, percent = _plan_workers(parameters)
+        return {"workers": worker_count, "percent": percent}
 
 
 def _plan_workers(parameters: CpuLoadParameters) -> tuple[int, float]:
@@ -49,11 +49,11 @@ def _plan_workers(parameters: CpuLoadParameters) -> tuple[int, float]:
     keeps a share.
     """
     usable_cpus, has_quota = headroom.cpu_headroom()
-    workers = parameters.workers or math.ceil(usable_cpus)
+    worker_count = parameters.workers or math.ceil(usable_cpus)
     if has_quota:
-        workers = min(workers, math.ceil(usable_cpus))
-        return workers, min(parameters.percent, 100 * usable_cpus / workers)
-    return workers, parameters.percent
+        worker_count = min(worker_count, math.ceil(usable_cpus))
+        return worker_count, min(parameters.percent, 100 * usable_cpus / worker_count)
+    return worker_count, parameters.percent
 
 
 def make(host: Host) -> CpuLoad:

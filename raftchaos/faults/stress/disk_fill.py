@@ -1,7 +1,8 @@
 """The `disk_fill` fault, which fills a file system.
 
-A *stressor* in a worker process grows a file. The *floor* is the space that must stay free. The *peer* is the raftchaos
-daemon that runs this code. The fault's parameters are defined in `raftchaos.model.faults.host.disk_fill`.
+The *stressor* is the code that takes up the space, by growing a file from a worker process. The *floor* is the space
+that must stay free. The *peer* is the raftchaos daemon. The fault's parameters are defined in
+`raftchaos.model.faults.host.disk_fill`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _DEFAULT_FILL_BYTES: Final = 1024 * 1024 * 1024
 _MIN_FILL_BYTES: Final = 1024 * 1024
 """Filling less than this would have no noticeable effect."""
 _CRITICAL_PATHS: Final = {"/": "/", "/run": "/run", "/var/log": "/var/log", "/proc/self/fd/2": "this peer's log"}
-"""The paths, with their descriptions, where a full disk breaks logins, services or logging."""
+"""The paths at which a full disk breaks logins, services or logging, each mapped to its description in messages."""
 
 
 class DiskFill(StressorFault[DiskFillParameters]):
@@ -41,6 +42,10 @@ class DiskFill(StressorFault[DiskFillParameters]):
         )
 
     def _check_target(self, parameters: DiskFillParameters, path: str, node: NodeContext) -> str:
+        """Return the target name of a directory, or raise `Refused` if its file system cannot or must not be filled.
+
+        `node.disarmed` holds the safety checks that the experiment has turned off.
+        """
         critical_contents = list(self._critical_contents(path))
         if critical_contents and SELF_HARM not in node.disarmed:
             raise Refused(
@@ -70,11 +75,15 @@ class DiskFill(StressorFault[DiskFillParameters]):
         return f"takes {fill_size} of {filesystems.filesystem_of(path)}, where {free} are free"
 
     def created_paths(self, target: str, token: str) -> list[str]:
-        """Return the path of the file that takes up the space."""
+        """Return the path of the file that takes up the space. `token` is the stressor's unique ID."""
         return [f"{filesystems.directory_of_target(target)}/.raftchaos-fill-{token}"]
 
     def stressor_parameters(self, parameters: DiskFillParameters, target: str, files: list[str]) -> dict[str, Any]:
-        """Return how much to fill, how much to leave free, and whether to shrink when other processes write."""
+        """Return the stressor's file, the bytes to fill, and the floor.
+
+        `maintains_floor` makes the stressor shrink its file when writes by other processes reduce the free space below
+        the floor.
+        """
         path = filesystems.directory_of_target(target)
         maintains_floor = filesystems.filesystem_of(path).in_memory or any(self._critical_contents(path))
         return {
@@ -92,7 +101,7 @@ class DiskFill(StressorFault[DiskFillParameters]):
                     yield description
 
     def _floor_bytes(self, parameters: DiskFillParameters, path: str) -> int:
-        """Return the bytes to leave free. The amount is higher where the machine or this peer needs to write."""
+        """Return the bytes to leave free. A minimum applies if the file system holds a critical path."""
         return max(
             parameters.leave_free_bytes, 2 * limits.MIN_FREE_DISK_BYTES if any(self._critical_contents(path)) else 0
         )
@@ -104,9 +113,10 @@ class DiskFill(StressorFault[DiskFillParameters]):
         )
 
     def _requested_bytes(self, parameters: DiskFillParameters, path: str) -> int:
+        """Return the bytes that the parameters ask to fill. A percentage is the total disk usage to reach."""
         if parameters.percent is not None:
-            size = filesystems.usable_bytes(path)
-            return int(size * parameters.percent / 100) - (size - filesystems.free_bytes(path))
+            capacity = filesystems.usable_bytes(path)
+            return int(capacity * parameters.percent / 100) - (capacity - filesystems.free_bytes(path))
         return parameters.bytes or _DEFAULT_FILL_BYTES
 
 

@@ -27,6 +27,7 @@ class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
         )
 
     def _check_target(self, parameters: DiskIoLoadParameters, path: str) -> str:
+        """Return the target name of a directory, or raise `Refused` if the stressor cannot run there."""
         if filesystems.filesystem_of(path).in_memory:
             raise Refused(
                 f"{path} is in memory, not on a disk", hint="choose a folder on the disk that you want to stress"
@@ -52,7 +53,7 @@ class DiskIoLoad(StressorFault[DiskIoLoadParameters]):
         )
 
     def created_paths(self, target: str, token: str) -> list[str]:
-        """Return the directory that holds the stressor's files."""
+        """Return the directory that holds the stressor's files. `token` is the stressor's unique ID."""
         return [f"{filesystems.directory_of_target(target)}/.raftchaos-io-{token}"]
 
     def stressor_parameters(self, parameters: DiskIoLoadParameters, target: str, files: list[str]) -> dict[str, Any]:

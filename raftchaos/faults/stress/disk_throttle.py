@@ -1,8 +1,8 @@
 """The `disk_throttle` fault, which limits the disk I/O of processes through `io.max` of cgroup v2.
 
-An *injection* is one use of the fault on one cgroup, identified by a key and a target. Its *effect* is a set of
-counters, of which `touched` estimates the number of throttled operations. The *peer* is the raftchaos daemon that runs
-this code.
+An *injection* is one use of the fault on one cgroup. It is identified by `key`, the ID of the fault within an
+experiment, and by `target`, which names the cgroup and the disk. An injection's *effect* is a dictionary of counters.
+The counter `touched` estimates the number of throttled operations. The *peer* is the raftchaos daemon.
 
 The fault's parameters are defined in `raftchaos.model.faults.host.disk_throttle`.
 """
@@ -39,14 +39,17 @@ class _Throttle:
 
     cgroup_disk: _CgroupDisk
     step: UndoStep
+    """The undo step: plain data that says how to restore the original limits."""
     initial_counters: dict[str, int]
     """The I/O counters at the time when the limits were last set."""
     latest_counters: dict[str, int]
     """The I/O counters at the latest poll."""
     limits: dict[str, int] = field(default_factory=dict)
+    """The `io.max` limits that the fault has set."""
     throttled_operations: int = 0
-    """The number of reads and writes, counting only polling intervals that were busy enough to be throttled."""
+    """The number of reads and writes in those polling intervals that had enough I/O to be throttled."""
     effect: dict[str, int] | None = None
+    """The final counters, or None until the fault has been reverted."""
 
     def poll(self) -> None:
         """Account for the I/O since the previous poll. Raises `OSError`."""
@@ -72,23 +75,23 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         """Return one target per cgroup. A cgroup that contains the peer or cannot be limited is refused."""
         device = _resolve_disk(parameters.path)
         own_pids = {*self._host.own_pids(), os.getpid()}
-        root = cgroups.unified_mount_point()
-        assert root is not None  # Without cgroup v2, the fault is reported as unsupported.
+        mount_point = cgroups.unified_mount_point()
+        assert mount_point is not None  # Without cgroup v2, the fault is reported as unsupported.
         targets = set()
         for proc in selector.select(parameters, own_pids, node.pods):
             cgroup = unified_cgroup_path(read_cgroup_file(proc.pid))
-            _check_cgroup(root, cgroup, own_pids)
-            name = selector.make_target_name("io", f"{cgroup} {device}")
-            self._resolved[name] = _CgroupDisk(root / cgroup.lstrip("/"), device)
-            targets.add(name)
+            _check_cgroup(mount_point, cgroup, own_pids)
+            target = selector.make_target_name("io", f"{cgroup} {device}")
+            self._resolved[target] = _CgroupDisk(mount_point / cgroup.lstrip("/"), device)
+            targets.add(target)
         return tuple(sorted(targets))
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that restores the cgroup's current limits."""
+        """Create the injection's state, and return the undo step that restores the cgroup's current limits."""
         cgroup_disk = self._resolved[target]
         step: UndoStep = {"do": "resources.restore_io", "group": str(cgroup_disk.cgroup), "device": cgroup_disk.device}
         try:
-            # `before` holds the original limits, and `passed` holds the I/O counters so far.
+            # `before` holds the original limits, and `passed` holds the current values of the I/O counters.
             step |= {
                 "before": cgroups.read_io_limits(cgroup_disk.cgroup, cgroup_disk.device),
                 "passed": cgroups.read_io_stat(cgroup_disk.cgroup, cgroup_disk.device),
@@ -116,7 +119,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
             raise InjectionFailed(f"the limits of {cgroup_disk.cgroup} cannot be set: {error}") from None
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
-        """Restore the original limits, and return the I/O that took place during the fault."""
+        """Restore the original limits, and return the counters of the I/O during the fault."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
             return {"touched": 0}
@@ -128,7 +131,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return throttle.effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
-        """Return the I/O that has taken place so far."""
+        """Return the counters of the I/O since the limits were set."""
         throttle = self._throttles.get((key, target))
         if throttle is None:
             return {"touched": 0}
@@ -144,7 +147,11 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         return {**transferred, "touched": throttle.throttled_operations}
 
     async def ended_early(self) -> EndedInjections:
-        """Return nothing. This periodic call polls the counters, since throttling is visible only while it happens."""
+        """Poll the I/O counters, and return an empty dictionary: this fault never reports that it ended early.
+
+        The polling is done here because this method is called periodically. Throttling can be detected only from the
+        amount of I/O in short intervals.
+        """
         for throttle in self._throttles.values():
             if throttle.effect is None:
                 with contextlib.suppress(OSError):
@@ -156,7 +163,7 @@ class DiskThrottle(CatalogueFault[DiskThrottleParameters]):
         self._throttles.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return the injections whose cgroup still has changed limits."""
+        """Return the key and target of each injection whose cgroup has limits that differ from the original ones."""
         active = []
         for (key, target), throttle in self._throttles.items():
             try:
@@ -187,6 +194,7 @@ def _resolve_disk(path: str) -> str:
 
 
 def _check_cgroup(root: Path, cgroup: str, own_pids: Collection[int]) -> None:
+    """Raise `Refused` if a cgroup cannot or must not be throttled. `root` is the mount point of cgroup v2."""
     folder = root / cgroup.lstrip("/")
     if not cgroup.strip("/"):
         raise Refused(

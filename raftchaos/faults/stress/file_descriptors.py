@@ -1,11 +1,10 @@
 """The `file_descriptors` fault, which keeps processes from opening more files.
 
-It either lowers the RLIMIT_NOFILE of selected processes or runs a *stressor*, a process that uses up the host's
-descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data that lets any process
-revert it. For a limited process, the counter `touched` is 1 if the process ran out of descriptors.
+The fault either lowers the RLIMIT_NOFILE of selected processes or runs a *stressor*, a process that uses up the host's
+descriptors. An *injection* is one use of the fault on one target. Its *undo step* is plain data from which any process
+can revert the injection. The *peer* is the raftchaos daemon.
 
-The fault's parameters are defined
-in `raftchaos.model.faults.host.file_descriptors`.
+The fault's parameters are defined in `raftchaos.model.faults.host.file_descriptors`.
 """
 
 from __future__ import annotations
@@ -62,9 +61,10 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         self._limit_injections: dict[tuple[str, str], _LimitInjection] = {}
 
     def resolve(self, parameters: FileDescriptorsParameters, node: NodeContext) -> tuple[str, ...]:
-        """Return the selected processes as targets or, if `count` is set, the host.
+        """Return the selected processes as targets. If `parameters.count` is set, return the target `descriptors`.
 
-        The fault is refused if this peer may not change a limit or cannot hold the requested number of files.
+        The fault is refused if this peer lacks the permission to change a limit, or if the stressor could not hold the
+        requested number of files open.
         """
         if parameters.count is not None:
             max_count = headroom.open_file_headroom()
@@ -77,7 +77,7 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
             return (_HOST_TARGET,)
         selected = selector.select(parameters, self._host.own_pids(), node.pods)
         for proc in selected:
-            _read_file_limits(proc)  # This checks the permission.
+            _read_file_limits(proc)  # Raises `Refused` if this peer lacks the permission.
         return tuple(sorted(f"process:{proc.pid}" for proc in selected))
 
     def dry_run(self, parameters: FileDescriptorsParameters, target: str) -> str | None:
@@ -91,7 +91,11 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
         return {"count": parameters.count}
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that stops the stressor or restores the process's current soft limit."""
+        """Return the undo step, which stops the stressor or restores the soft limit that the process has now.
+
+        In the step for a process, `start` is the process's start time, which guards against PID reuse. `soft` is the
+        original soft limit, and `lowered` is the path of a file that records the lowered limit.
+        """
         if target == _HOST_TARGET:
             return super().undo_steps(key, target)
         pid = int(target.partition(":")[2])
@@ -113,16 +117,16 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     ) -> None:
         """Start the stressor, or lower the limit so that only `parameters.leave` descriptors remain free.
 
-        A process that is gone is not counted as affected.
+        If the target process has already exited, nothing happens and its counters stay at zero.
         """
-        limit = self._limit_injections.get((key, target))
-        if limit is None:
+        injection = self._limit_injections.get((key, target))
+        if injection is None:
             await super().inject(key, target, parameters, seed, lease_end)
             return
-        pid = limit.step["pid"]
-        limit.lowered_limit = None
-        limit.was_exhausted = False
-        with ProcessHandle(pid, limit.step["start"]) as handle:
+        pid = injection.step["pid"]
+        injection.lowered_limit = None
+        injection.was_exhausted = False
+        with ProcessHandle(pid, injection.step["start"]) as handle:
             if handle.read_info() is None:
                 return
             try:
@@ -130,31 +134,37 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
                 new_limit = limit_leaving_free(parameters.leave, open_descriptors(pid))
                 if new_limit >= soft:
                     return
-                undo.record_lowered_limit(limit.step, new_limit)
+                undo.record_lowered_limit(injection.step, new_limit)
                 resource.prlimit(pid, resource.RLIMIT_NOFILE, (new_limit, hard))
             except ProcessLookupError:
                 return
             except OSError as error:
                 raise InjectionFailed(f"the limit of process {pid} cannot be lowered: {error}") from None
-        limit.lowered_limit = new_limit
-        limit.poll()
+        injection.lowered_limit = new_limit
+        injection.poll()
 
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Stop the stressor or restore the limit."""
-        limit = self._limit_injections.get((key, target))
-        if limit is None:
+        injection = self._limit_injections.get((key, target))
+        if injection is None:
             return await super().revert(key, target)
-        await run_blocking(limit.restore)
-        return self._effect(limit)
+        await run_blocking(injection.restore)
+        return self._effect(injection)
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the stressor's counters, or whether the limit was lowered and reached."""
-        limit = self._limit_injections.get((key, target))
-        return await super().effects(key, target) if limit is None else self._effect(limit)
+        injection = self._limit_injections.get((key, target))
+        return await super().effects(key, target) if injection is None else self._effect(injection)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the stressors that have ended. Also poll the limited processes, which may hit their limit briefly."""
-        await run_blocking(lambda limited: [limit.poll() for limit in limited], list(self._limit_injections.values()))
+        """Return the injections whose stressor has ended prematurely.
+
+        This method is called periodically, so it also polls the processes whose limit was lowered. They may be out of
+        descriptors only briefly.
+        """
+        await run_blocking(
+            lambda injections: [injection.poll() for injection in injections], list(self._limit_injections.values())
+        )
         return await super().ended_early()
 
     async def forget(self, key: str, target: str) -> None:
@@ -165,15 +175,19 @@ class FileDescriptors(StressorFault[FileDescriptorsParameters]):
     async def observe(self) -> list[tuple[str, str]] | None:
         """Return the injections whose stressor exists or whose process still has a lowered limit."""
         active = await super().observe() or []
-        for (key, target), limit in self._limit_injections.items():
-            proc = read_process(limit.step["pid"])
-            if proc is not None and proc.start_ticks == limit.step["start"]:
+        for (key, target), injection in self._limit_injections.items():
+            proc = read_process(injection.step["pid"])
+            if proc is not None and proc.start_ticks == injection.step["start"]:
                 soft_limit, _ = _read_file_limits(proc)
-                if soft_limit < limit.step["soft"]:
+                if soft_limit < injection.step["soft"]:
                     active.append((key, target))
         return active
 
     def _effect(self, limit: _LimitInjection) -> dict[str, int]:
+        """Return the counters of an injection that lowers a limit.
+
+        `limited` is 1 if the limit was lowered, and `touched` is 1 if the process ran out of descriptors.
+        """
         return {"limited": int(limit.lowered_limit is not None), "touched": int(limit.was_exhausted)}
 
 
@@ -185,14 +199,15 @@ def open_descriptors(pid: int) -> frozenset[int]:
 def limit_leaving_free(free: int, in_use: frozenset[int]) -> int:
     """Return the soft limit that leaves `free` descriptors unused.
 
-    The limit bounds descriptor numbers rather than their count, and the numbers in use may have gaps.
+    RLIMIT_NOFILE is an upper bound on the numeric value of a descriptor, not on how many are open. Gaps between the
+    values in use therefore count as free descriptors.
     """
-    number = 0
-    while free or number in in_use:
-        if number not in in_use:
+    fd = 0
+    while free or fd in in_use:
+        if fd not in in_use:
             free -= 1
-        number += 1
-    return number
+        fd += 1
+    return fd
 
 
 def _read_file_limits(proc: ProcessStatus) -> tuple[int, int]:

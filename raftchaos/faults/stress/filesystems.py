@@ -1,10 +1,10 @@
 """Measure the free space of file systems, and check the directories to which disk faults write.
 
-A path belongs to the file system that is currently mounted there. Free space is what the programs under test would see:
+The file system of a path is looked up from the current mounts. Free space is what the programs under test would see:
 the amount that a non-root user can use, within the directory's quota.
 
-A disk fault's *stressor* (the code that fills or loads the disk) writes only to a directory that has passed
-`check_writable`. The fault's target is `path:<directory>`. The *peer* is the raftchaos daemon that runs this code.
+A *stressor* is the code that fills or loads a disk for a fault. It writes only to a directory that has passed
+`check_writable`. The fault's target is `path:<directory>`. The *peer* is the raftchaos daemon.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from raftchaos.model.state.resolved import Pod
 
 _IN_MEMORY_TYPES: Final = ("tmpfs", "ramfs", "devtmpfs")
 _USAGE_COMPARISONS: Final = 3
-"""How many times the usage of two file systems must differ before they count as separate."""
+"""How many times to compare the usage statistics of two file systems. One match shows that they share a disk."""
 _STAT_BLOCK_BYTES: Final = 512  # The unit of `st_blocks`.
 
 _TARGET_PREFIX: Final = "path:"
@@ -53,10 +53,10 @@ def filesystem_of(path: str) -> FileSystem:
     """Return the file system that contains a path. Raises `OSError` if the path does not exist."""
     fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
-        lines = Path(f"/proc/self/fdinfo/{fd}").read_text().splitlines()
+        fdinfo_lines = Path(f"/proc/self/fdinfo/{fd}").read_text().splitlines()
     finally:
         os.close(fd)
-    mount_id = next((line.split()[1] for line in lines if line.startswith("mnt_id:")), "")
+    mount_id = next((line.split()[1] for line in fdinfo_lines if line.startswith("mnt_id:")), "")
     for line in Path("/proc/self/mountinfo").read_text().splitlines():
         if line.partition(" ")[0] == mount_id:
             mount_fields, _, filesystem_fields = line.partition(" - ")
@@ -95,7 +95,10 @@ def _sparse_backing_file(path: str) -> str | None:
 
 
 def usable_bytes(path: str) -> int:
-    """Return the used bytes plus those available to non-root users, as `df` does. Raises `OSError`."""
+    """Return a file system's capacity: the used bytes plus those available to non-root users. Raises `OSError`.
+
+    `df` computes its percentages from the same capacity.
+    """
     status = os.statvfs(path)
     return (status.f_blocks - status.f_bfree + status.f_bavail) * status.f_frsize
 
@@ -107,9 +110,10 @@ def has_free_inode(path: str) -> bool:
 
 
 def shares_free_space(path: str, other_path: str) -> bool:
-    """Return whether two paths draw on the same free space. Raises `OSError`.
+    """Return whether writing to either path reduces the free space of both. Raises `OSError`.
 
-    This includes btrfs subvolumes, and a container's overlay on top of the other path's disk.
+    That is also the case for two subvolumes of one btrfs file system, and for a container's overlay file system and the
+    disk on which it is stored.
     """
     if os.stat(path).st_dev == os.stat(other_path).st_dev:
         return True
@@ -119,7 +123,8 @@ def shares_free_space(path: str, other_path: str) -> bool:
         return first.source == second.source
     if "overlay" not in (first.kind, second.kind):
         return False
-    # Compare several times, because other processes may write between the two readings.
+    # An overlay reports the usage of its underlying disk. Compare several times, because other processes may write
+    # between the two readings.
     return any(_usage_fingerprint(path) == _usage_fingerprint(other_path) for _ in range(_USAGE_COMPARISONS))
 
 
@@ -129,10 +134,11 @@ def _usage_fingerprint(path: str) -> tuple[int, ...]:
 
 
 def find_hidden_mount(path: str) -> str | None:
-    """Return a host mount point above `path` that is missing in this peer's mount namespace, or None.
+    """Return the host's mount point that contains `path`, if this peer's mount namespace lacks that mount.
 
-    The host's mounts are those of init, or else of the oldest readable ancestor of this process. In a container the
-    result is None, because a different root makes the mounts incomparable.
+    The host's mounts are read from init or, if that fails, from the oldest ancestor process whose mounts are readable.
+    The result is None if no mount is missing. It is also None in a container, whose mount points cannot be compared
+    with the host's because its root directory is different.
     """
     own_mounts = _read_mounts("self")
     for pid in _ancestor_pids():
@@ -149,7 +155,8 @@ def find_hidden_mount(path: str) -> str | None:
 def _read_mounts(pid: str) -> dict[str, tuple[str, str]]:
     """Return the device and root directory of each mount point that a process sees. Raises `OSError`.
 
-    Any user may read a process's mountinfo, whereas /proc/1/root is closed to most.
+    This reads /proc/PID/mountinfo, which any user can read. Most users could not inspect the mounts through
+    /proc/1/root.
     """
     lines = (line.split(" ") for line in Path(f"/proc/{pid}/mountinfo").read_text().splitlines())
     return {_unescape_mount_path(mount_point): (device, root) for _, _, device, root, mount_point, *_ in lines}
@@ -165,7 +172,7 @@ def _unescape_mount_path(path: str) -> str:
 
 
 def _ancestor_pids() -> list[int]:
-    """Return the ancestors of this process, starting with the oldest."""
+    """Return the PIDs of this process and its ancestors, starting with the oldest."""
     lineage = [os.getpid()]
     while lineage[0] and (status := read_stat(lineage[0])) is not None:
         lineage.insert(0, status.parent)
@@ -173,9 +180,9 @@ def _ancestor_pids() -> list[int]:
 
 
 def resolve_directory(path: str, pod: Pod | None) -> str:
-    """Return the real path of a directory that has passed `check_writable`.
+    """Check a directory with `check_writable`, and return its real path.
 
-    For a pod, `path` is the mount point of a volume, and the result is the node's directory behind that volume.
+    For a pod, `path` is the mount point of a volume, and the result is the directory on the host that backs the volume.
     """
     return check_writable(path if pod is None else pods.volume_host_path(pod, path))
 

@@ -1,13 +1,15 @@
 """Compute the *headroom*: the memory, CPU time, processes and open files that a stress fault may safely take.
 
-The *stressor* is the code that takes the resource, in a *worker* process. The *peer* is the raftchaos daemon, which
-needs resources too.
+The *stressor* is the code that takes the resource. It runs in one or more *worker* processes. The *peer* is the
+raftchaos daemon, which needs resources too.
 
-The tightest limit applies, whether it comes from the machine or from a cgroup. That includes ancestor cgroups, such as
-a systemd slice or a pod. What other processes use in those cgroups counts as unavailable. Inactive page cache counts as
-free memory, as it does in Kubernetes, because the kernel reclaims it first.
+The tightest limit applies, whether it comes from the machine, from the stressor's cgroup, or from an ancestor cgroup
+such as a systemd slice or a pod. What other processes use in those cgroups counts as unavailable. Inactive page cache
+counts as free memory, as it does in Kubernetes, because the kernel reclaims it first. For processes and open files, the
+limits of the user and of the kernel are considered as well.
 
-For processes and open files, the limits of the user and of the kernel are considered as well.
+If a fault targets a Kubernetes pod, the pod's cgroups are measured instead of the peer's. In that case,
+`cgroups.uses_other_process()` returns True.
 """
 
 from __future__ import annotations
@@ -51,7 +53,10 @@ def total_memory() -> int:
 
 
 def available_memory() -> int:
-    """Return the bytes that can be allocated before the OOM killer acts. For a pod, the node also keeps a reserve."""
+    """Return the bytes that can be allocated before the OOM killer acts.
+
+    If the target is a pod, a reserve for the host is first subtracted from the machine's available memory.
+    """
     node_reserve = limits.MIN_FREE_MEMORY_BYTES if cgroups.uses_other_process() else 0
     machine_bytes = _machine_available_memory() - node_reserve
     cgroup_bytes = [limit - used for limit, used in _cgroup_memory_limits()]
@@ -59,7 +64,11 @@ def available_memory() -> int:
 
 
 def memory_floor() -> int:
-    """Return the bytes that a stressor always leaves available. It is lower in a pod, where no peer runs."""
+    """Return the bytes that a stressor always leaves available.
+
+    This is a fraction of the total memory, with a fixed minimum that protects the peer. The minimum does not apply if
+    the target is a pod, because the peer runs outside that pod.
+    """
     return max(
         0 if cgroups.uses_other_process() else limits.MIN_FREE_MEMORY_BYTES, total_memory() // _MEMORY_FLOOR_DIVISOR
     )
@@ -94,7 +103,8 @@ def _cgroup_memory_limits() -> Iterator[tuple[int, int]]:
             if limit is not None and usage is not None:
                 used = max(usage - inactive_cache, 0)
                 yield limit, used
-        if "hierarchical_memory_limit" in statistics:  # This includes cgroups that a container cannot see.
+        # This cgroup v1 value also reflects the limits of ancestors that are not visible in a container.
+        if "hierarchical_memory_limit" in statistics:
             yield statistics["hierarchical_memory_limit"], used
 
 
@@ -109,7 +119,7 @@ def _read_memory_stat(folder: Path) -> dict[str, int]:
 
 def process_headroom() -> int:
     """Return how many more processes and threads this user can start."""
-    # The fourth field is `RUNNABLE/EXISTING`.
+    # The fourth field is `RUNNABLE/TOTAL`, where both numbers count the machine's threads.
     thread_count = int(Path("/proc/loadavg").read_text().split()[3].partition("/")[2])
     remaining = [
         (cgroups.read_integer(Path(f"/proc/sys/kernel/{name}")) or thread_count) - thread_count
@@ -127,7 +137,7 @@ def process_headroom() -> int:
 
 
 def check_process_headroom(workers: int) -> None:
-    """Raise `Refused` if this many workers would leave too few processes for the peer and the machine."""
+    """Raise `Refused` if starting `workers` processes would leave too little headroom for the peer and the machine."""
     headroom = process_headroom()
     if workers + _OVERHEAD_PROCESSES + limits.RESERVED_PROCESSES > headroom:
         raise Refused(
@@ -140,8 +150,8 @@ def check_process_headroom(workers: int) -> None:
 def open_file_headroom() -> int:
     """Return how many more files a stressor may hold open.
 
-    The result is bounded by the per-process limit, by half of what remains of fs.file-max (which the kernel does not
-    enforce for root), and by half of the available memory.
+    The result is bounded by the per-process limit, by half of what remains of fs.file-max, and by the number of open
+    files that fit into half of the available memory. The kernel itself does not enforce fs.file-max for root.
     """
     allocated, _, file_max = (int(word) for word in Path("/proc/sys/fs/file-nr").read_text().split())
     files_fitting_memory = available_memory() // _KERNEL_BYTES_PER_FILE
@@ -150,14 +160,14 @@ def open_file_headroom() -> int:
 
 
 def cpu_headroom() -> tuple[float, bool]:
-    """Return how many CPUs a stressor may keep busy, and whether a cgroup quota is the limit.
+    """Return how many CPUs a stressor may keep busy, and whether that number is limited by a cgroup quota.
 
-    A fifth of a quota is left for the peer, which would otherwise be throttled along with the stressor. A pod's quota
-    can be used in full.
+    A fifth of the quota is left for the peer, which would otherwise be throttled along with the stressor. If the target
+    is a pod, the stressor may use the pod's whole quota.
     """
-    count = float(len(os.sched_getaffinity(0)))
+    cpu_count = float(len(os.sched_getaffinity(0)))
     usable_quota = _lowest_cpu_quota() * (1 if cgroups.uses_other_process() else _CPU_QUOTA_SHARE)
-    return (usable_quota, True) if usable_quota < count else (count, False)
+    return (usable_quota, True) if usable_quota < cpu_count else (cpu_count, False)
 
 
 def _lowest_cpu_quota() -> float:

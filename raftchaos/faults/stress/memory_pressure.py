@@ -1,7 +1,8 @@
 """The `memory_pressure` fault, which allocates memory and holds it.
 
-A *stressor* in a worker process holds the memory. *Headroom* is the amount that it can take without endangering the
-machine. The fault's parameters are defined in `raftchaos.model.faults.host.memory_pressure`.
+The *stressor* is the code that holds the memory, in a worker process. *Headroom* is the amount of memory that the
+stressor can take without endangering the machine. The fault's parameters are defined in
+`raftchaos.model.faults.host.memory_pressure`.
 """
 
 from __future__ import annotations
@@ -53,9 +54,10 @@ class MemoryPressure(StressorFault[MemoryPressureParameters]):
     def stressor_parameters(
         self, parameters: MemoryPressureParameters, target: str, files: list[str]
     ) -> dict[str, Any]:
-        """Return how much to allocate, how much to report as the goal (`asked`), and how much to leave available.
+        """Return the amount to allocate (`bytes`), the goal (`asked`), and the amount to leave available (`floor`).
 
-        If the size is a percentage, the goal is capped at the memory that is currently free to take.
+        The goal appears only in reports, next to the amount that was actually allocated. It equals `bytes`, except that
+        it is capped at the current headroom if the size was given as a percentage.
         """
         size = self._requested_bytes(parameters)
         goal_bytes = size if parameters.percent is None else min(size, headroom.memory_headroom())

@@ -1,10 +1,10 @@
-"""Find, kill and measure the processes of a stressor, which consume a resource for a fault.
+"""Find, kill and measure the processes of a *stressor*, the code that consumes a resource for a fault.
 
 These processes are identified by a *token* in an environment variable, which all descendants inherit. Their PIDs cannot
 be used, because the instructions for reverting the fault are recorded before the first process starts.
 
-The functions that measure run in the stressor's first process. They sum the CPU time and disk I/O of its descendants,
-including those that have exited.
+`descendants_cpu_ms` and `total_disk_bytes` are called in the stressor's top-level process. They sum the CPU time and
+disk I/O of its descendants, including those that have exited.
 """
 
 from __future__ import annotations
@@ -32,10 +32,13 @@ _TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
 
 
 def make_token(owner: str, key: str, target: str) -> str:
-    """Return the token that identifies one fault on one target in environments, file names and cgroup names.
+    """Return the token that identifies one fault on one target.
 
-    `key` identifies the fault and contains its task's ID. Clients may choose task IDs, so two clusters may use the same
-    key. The token therefore also depends on `owner`, the ID of the raftchaos daemon.
+    The token is used in the environment variable, in file names and in cgroup names.
+
+    `key` identifies the fault, and contains the ID of the task (the submitted experiment). Clients can choose task IDs,
+    so two clusters on one machine might use the same key. The token therefore also depends on `owner`, the ID of the
+    raftchaos daemon.
     """
     return hashlib.sha256(f"{owner} {key}@{target}".encode()).hexdigest()[:24]
 
@@ -60,7 +63,7 @@ def _scan_tokens() -> dict[str, list[int]]:
 
 
 scan_stressors: Final = SharedScan(_scan_tokens)
-"""Returns the PIDs of all stressors on this machine, by token."""
+"""A callable that returns the PIDs of all stressors on this machine, by token."""
 
 
 def stressor_pids(token: str) -> list[int]:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 _FILE_SIZE_BYTES: Final = 512
-"""The file has this size from the first write on, so later writes succeed even on a full disk."""
+"""Every write is padded to this size, so later writes need no new space and succeed even on a full disk."""
 _FILE_NAME: Final = "counts"
 _READ_ATTEMPTS: Final = 3
 """A read is retried because it may overlap with a write."""
@@ -55,7 +55,7 @@ class ProgressWriter:
 
 
 def read_progress(folder: Path) -> StressorProgress:
-    """Return the latest progress, or an empty one if nothing has been written."""
+    """Return the latest progress, or a default `StressorProgress` if nothing has been written."""
     for _ in range(_READ_ATTEMPTS):
         with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
             document = json.loads((folder / _FILE_NAME).read_bytes())

@@ -1,10 +1,11 @@
 """The undo steps of the stress faults.
 
-An *undo step* is a dictionary that says how to revert a fault. Executing it returns the fault's counters, of which
-`touched` is zero if the fault had no effect. A *stressor* is the set of processes that consume a resource.
+An *undo step* is a dictionary that says how to revert a fault. Executing it returns counters that measure the fault's
+effect. The counter `touched` is zero if the fault had no effect. A *stressor* is the set of processes that consume a
+resource for a fault.
 
-The reaper, a watchdog process that executes undo steps, imports this module, so the module may use only the standard
-library.
+This module may use only the standard library, because it is imported by the *reaper*, a small watchdog process that
+executes undo steps.
 """
 
 from __future__ import annotations
@@ -25,13 +26,18 @@ from raftchaos.faults.stress import cgroups, process_tree, progress_file
 _KILL_TIMEOUT_SECONDS: Final = 1.0
 """The time for a killed process to release its memory. After that, the step fails and is retried."""
 _MAX_DESCENDANT_PASSES: Final = 20
-"""The limit on scans for descendants. Each scan finds those that were forked during the previous one."""
+"""The maximum number of scans for descendants with a lowered open-file limit.
+
+Scans are repeated because a descendant may fork during a scan.
+"""
 
 
 def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
     """Stop a stressor and return its final counters.
 
-    This kills the processes that have the step's `token` or are in its `cgroup`, and removes its `files` and `folder`.
+    The stressor's processes are those that have `step["token"]` in their environment or belong to `step["cgroup"]`.
+    After killing them, this function removes the cgroup, the paths that the stressor created (`step["files"]`), and the
+    directory in which it reported its counters (`step["folder"]`).
     """
     survivors = process_tree.kill_stressor(str(step["token"]), _KILL_TIMEOUT_SECONDS)
     cgroups.kill_cgroup(str(step["cgroup"]))  # The cgroup may contain processes without the token.
@@ -52,8 +58,9 @@ def stop_stressor(step: dict[str, Any]) -> dict[str, int]:
 def restore_io_limits(step: dict[str, Any]) -> dict[str, int]:
     """Restore a cgroup's I/O limits, and return the bytes that it read and wrote during the fault.
 
-    The step holds the cgroup's directory (`group`), the disk (`device`), the original limits (`before`) and the initial
-    counters (`passed`). A missing cgroup or disk counts as reverted.
+    The step holds the cgroup's directory (`group`), the disk (`device`), the original limits (`before`) and the I/O
+    counters at the start of the fault (`passed`). If the cgroup or the disk no longer exists, the step succeeds without
+    doing anything.
     """
     cgroup = Path(str(step["group"]))
     device = str(step["device"])
@@ -70,9 +77,9 @@ def restore_io_limits(step: dict[str, Any]) -> dict[str, int]:
 
 
 def record_lowered_limit(step: dict[str, Any], soft: int) -> None:
-    """Record a process's new soft limit in the file that `step["lowered"]` names. Raises `OSError`.
+    """Record a process's new soft limit in the file at the path `step["lowered"]`. Raises `OSError`.
 
-    The undo step uses the file to recognize children that have inherited the limit.
+    `restore_file_limit` uses the file to recognize descendants that have inherited the limit.
     """
     path = Path(str(step["lowered"]))
     path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -88,21 +95,25 @@ def append_private(path: Path, text: str) -> None:
 def restore_file_limit(step: dict[str, Any]) -> dict[str, int]:
     """Restore a process's soft limit on open files. Do the same for descendants that inherited the lowered limit.
 
-    The step identifies the process by `pid`, `start` and `session`, and holds the original limit in `soft`. A limit
-    that is already at least that high is left alone. A missing process counts as reverted.
+    The step holds the process's ID (`pid`), start time (`start`), session ID (`session`) and original limit (`soft`). A
+    limit that is already at least `soft` is left alone. It is not an error if the process has exited.
+
+    Returns:
+        An empty dictionary if the process's limit was left alone. Otherwise, `limited` is 1, and `touched` is 1 if the
+        process had no free descriptor.
     """
     pid = int(step["pid"])
-    start = int(step["start"])
-    soft = int(step["soft"])
+    start_ticks = int(step["start"])
+    original_limit = int(step["soft"])
     was_exhausted = False
     with contextlib.suppress(OSError):  # The process is gone.
         current_limit, _ = resource.prlimit(pid, resource.RLIMIT_NOFILE)
         was_exhausted = has_no_free_descriptor(pid, current_limit)
-    was_limited = _raise_file_limit(pid, start, soft, range(soft))
+    was_limited = _raise_file_limit(pid, start_ticks, original_limit, range(original_limit))
     path = Path(str(step["lowered"]))
     if path.exists():
-        lowered = {int(word) for word in path.read_text().split()}
-        if not any(_restore_descendants(step, soft, lowered) for _ in range(_MAX_DESCENDANT_PASSES)):
+        lowered_limits = {int(word) for word in path.read_text().split()}
+        if not any(_restore_descendants(step, original_limit, lowered_limits) for _ in range(_MAX_DESCENDANT_PASSES)):
             raise RevertFailed(f"child processes of {pid} keep inheriting its lowered open-file limit")
         path.unlink(missing_ok=True)
     return {"limited": 1, "touched": int(was_exhausted)} if was_limited else {}
@@ -114,7 +125,7 @@ def has_no_free_descriptor(pid: int, limit: int) -> bool:
 
 
 def _restore_descendants(step: dict[str, Any], soft: int, lowered: Container[int]) -> bool:
-    """Raise the lowered limits of a process's descendants, and return True if none needed it."""
+    """Raise the lowered limits of a process's descendants. Return True if no descendant had a lowered limit."""
     descendants = find_descendants(int(step["pid"]), int(step["start"]), int(step["session"]))
     restored = [proc for proc in descendants if _raise_file_limit(proc.pid, proc.start_ticks, soft, lowered)]
     return not restored

@@ -10,11 +10,11 @@ The first line on standard input is a JSON object with these keys:
 - `cgroup`: the stressor's own cgroup, if it has one.
 - `deadline`: the end of the *lease* (the time until which faults may stay active), in seconds of CLOCK_BOOTTIME.
 - `container_cgroups`: if the target is a pod, the cgroups to join.
-- `container_pid`: if the target is a pod, a process of its container. The worker exits when that process does, because
-  the worker would otherwise keep the cgroups alive.
+- `container_pid`: if the target is a pod, the PID of a process in its container. The worker exits when that process
+  does, because the container's cgroups cannot be removed while the worker is in them.
 
-Each further line is a later deadline. The worker releases its resources and exits when the deadline passes, its input
-is closed, or the main process dies.
+Each further line holds a new deadline, which extends the lease. The worker releases its resources and exits when the
+deadline passes, standard input is closed, or the main process dies.
 """
 
 from __future__ import annotations
@@ -39,10 +39,13 @@ _READ_SIZE_BYTES: Final = 65_536
 
 
 class LeaseDeadline:
-    """The end of the lease, which the main process extends by writing lines to standard input."""
+    """The end of the lease. The main process extends the lease by writing lines to the worker's standard input."""
 
     def __init__(self, end: float, container_pid: int) -> None:
-        """Create the deadline. It also passes when the process `container_pid` exits, unless that is 0."""
+        """Set the deadline to `end`.
+
+        If `container_pid` is not 0, the deadline also counts as passed once that process exits.
+        """
         self._end = end
         self._partial_line = b""
         self._watched_fds = [_STDIN_FD]
@@ -92,7 +95,10 @@ def run_stressor(stressor: Stressor, progress: ProgressWriter, deadline: LeaseDe
 
 
 def configure_process(config: dict[str, Any]) -> None:
-    """Make this process die with its parent, run at normal priority, and be the OOM killer's first choice."""
+    """Make this process die with its parent, run at normal priority, and be the OOM killer's first choice.
+
+    The process also joins the stressor's own cgroup, if there is one.
+    """
     die_with_parent(int(config["parent"]))
     if os.sched_getscheduler(0) != os.SCHED_OTHER:  # A stressor must not inherit a real-time priority.
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
@@ -118,7 +124,8 @@ def main() -> int:
     with cgroups.use_cgroups_of(container_pid):
         stressor = make_stressor(str(config["stressor"]), config["parameters"])
         try:
-            for folder in config["container_cgroups"]:  # Join last: the container may have little CPU time.
+            # Join only after the setup above, which a container with a small CPU quota would slow down.
+            for folder in config["container_cgroups"]:
                 cgroups.join_cgroup(str(folder))
             deadline = LeaseDeadline(float(config["deadline"]), container_pid)
         except OSError as error:

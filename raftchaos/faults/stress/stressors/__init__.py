@@ -2,7 +2,7 @@
 
 The worker calls `start` once, `work` repeatedly, and finally `stop`. Parameters arrive already validated.
 
-- `cpu` and `disk_io` keep CPUs and disks busy, using the subprocesses of `workers`.
+- `cpu` and `disk_io` keep CPUs and disks busy, using subprocesses that the `workers` module manages.
 - `memory`, `disk_space` and `descriptors` acquire a resource step by step, and always leave a reserve.
 - `faketime` runs a command with a shifted clock.
 """

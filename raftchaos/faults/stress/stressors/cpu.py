@@ -1,6 +1,7 @@
-"""The stressor that keeps CPUs busy for a percentage of the time, with stress-ng if it is installed.
+"""The stressor that keeps CPUs busy for a percentage of the time.
 
-A *stressor* is the code that consumes a resource for a fault.
+A *stressor* is the code that consumes a resource for a fault. This one runs stress-ng if it is installed, and otherwise
+forks processes that run a busy loop.
 """
 
 from __future__ import annotations
@@ -30,12 +31,15 @@ class CpuStressor(SubprocessStressor):
         """Start the processes."""
         self._started_at = time.monotonic()
         percent = max(round(self._busy_fraction * 100), 1)
-        # stress-ng writes nothing here, but refuses to start without a writable temporary directory.
+        # The CPU test of stress-ng writes no files, but it refuses to start without a writable temporary directory.
         arguments = ["--temp-path", "/tmp", "--cpu", str(self._workers), "--cpu-load", str(percent)]
         self.start_subprocesses(arguments, [self._burn] * self._workers)
 
     def work(self) -> float:
-        """Update the CPU time that should have been used by now, and check the processes."""
+        """Update the requested CPU time for the time elapsed so far, and return the seconds until the next call.
+
+        Raises `StressorError` if one of the processes has exited.
+        """
         self._requested_cpu_ms = int((time.monotonic() - self._started_at) * 1000 * self._workers * self._busy_fraction)
         return super().work()
 
@@ -49,6 +53,7 @@ class CpuStressor(SubprocessStressor):
         return {"asked": self._requested_cpu_ms, "reached": consumed_ms, "touched": (consumed_ms + 999) // 1000}
 
     def _burn(self) -> None:
+        """Alternate forever between spinning and sleeping, to use the requested fraction of one CPU."""
         while True:
             cycle_start = time.monotonic()
             cpu_time_at_start = time.process_time()

@@ -18,7 +18,10 @@ _POLL_INTERVAL_SECONDS: Final = 0.5
 
 
 class DescriptorStressor:
-    """A stressor that holds `count` open files, but leaves half of what remains of `fs.file-max` free."""
+    """A stressor that holds up to `count` files open.
+
+    Before each batch, it checks how many more files the host can spare: at most half of what remains of `fs.file-max`.
+    """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
         self._count = int(parameters["count"])
@@ -26,7 +29,7 @@ class DescriptorStressor:
         self._peak_count = 0
 
     def start(self) -> None:
-        """Raise this process's limit and open the first batch of files."""
+        """Raise this process's soft limit on open files to the hard limit, and open the first batch of files."""
         _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         self.work()

@@ -1,6 +1,7 @@
-"""The stressor that keeps a disk busy with synced writes and uncached reads, with stress-ng if it is installed.
+"""The stressor that keeps a disk busy with synced writes and uncached reads.
 
-A *stressor* is the code that consumes a resource for a fault.
+A *stressor* is the code that consumes a resource for a fault. This one runs stress-ng if it is installed, and otherwise
+forks processes that do the I/O.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ class DiskIoStressor(SubprocessStressor):
         self._folder = str(parameters["folder"])
 
     def start(self) -> None:
-        """Create the directory and start the processes. An existing directory is an error, as it is not ours."""
+        """Create the directory and start the processes. Raises `FileExistsError` if the directory already exists.
+
+        An existing directory is never reused, because it belongs to someone else.
+        """
         os.mkdir(self._folder, 0o700)
         size = str(limits.IO_STRESS_FILE_BYTES)
         self.start_subprocesses(

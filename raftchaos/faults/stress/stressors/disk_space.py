@@ -20,9 +20,10 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 
 class DiskSpaceStressor:
-    """A stressor that grows the new file `file` to `bytes`, as long as `floor` bytes remain free.
+    """A stressor that creates a file at the path `file` and grows it to a size of `bytes`.
 
-    If `maintains_floor` is true, the file shrinks when other processes write, so that `floor` bytes stay free.
+    The file stops growing when only `floor` bytes remain free. If `maintains_floor` is true, the file also shrinks when
+    other processes write, so that `floor` bytes stay free.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -38,18 +39,24 @@ class DiskSpaceStressor:
         self._failure_reason = f"{self._floor_bytes} bytes must stay free"
 
     def start(self) -> None:
-        """Create the file and allocate the first chunk. An existing file is an error, as it is not ours."""
+        """Create the file and allocate the first chunk.
+
+        An existing file belongs to someone else, so it is never reused and `FileExistsError` is raised.
+        """
         self._fd = os.open(self._file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         self._achievable_bytes = min(
             self._target_bytes, filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
         )
         while not self._held_bytes and self.work() == 0:
-            pass  # A quota may allow less than a full chunk.
+            pass  # Retry with smaller chunks, because a quota may allow less than a full one.
         if not self._held_bytes:
             raise StressorError(f"no space can be filled: {self._failure_reason}")
 
     def work(self) -> float:
-        """Allocate another chunk if there is space, including space that other processes have freed."""
+        """Grow or shrink the file by one step, and return the seconds until the next call.
+
+        The free space is measured on each call, so the file also takes space that other processes have freed.
+        """
         spare_bytes = filesystems.free_bytes(os.path.dirname(self._file)) - self._floor_bytes
         if spare_bytes < 0 and self._maintains_floor:
             self._shrink(max(self._held_bytes + spare_bytes, 0))
@@ -63,7 +70,8 @@ class DiskSpaceStressor:
             self._failure_reason = str(error.strerror)
             self._shrink(self._held_bytes)
             self._chunk_bytes = size // 2
-            # There is a limit that the file system does not report, such as a user quota.
+            # If even the smallest chunk fails, the file has hit a limit that the file system does not report, such as a
+            # user quota. Stop growing, and release `floor` bytes so that they are free under that limit.
             if self._chunk_bytes < _MIN_CHUNK_BYTES:
                 self._target_bytes = max(self._held_bytes - self._floor_bytes, 0)
                 self._shrink(self._target_bytes)
@@ -80,7 +88,11 @@ class DiskSpaceStressor:
             self._fd = -1
 
     def effect(self) -> dict[str, int]:
-        """Return the bytes that could be allocated at the start (`asked`), and the peak (`reached` and `touched`)."""
+        """Return the stressor's counters, in bytes.
+
+        `asked` is the target size, capped at the space that could be filled at the start. `reached` and `touched` both
+        hold the most space that the file has occupied.
+        """
         return {"asked": self._achievable_bytes, "reached": self._peak_bytes, "touched": self._peak_bytes}
 
     def _shrink(self, size: int) -> None:

@@ -1,8 +1,8 @@
-"""The stressor of `clock_offset`, which runs a command under libfaketime.
+"""The stressor of the `clock_offset` fault, which runs a command under libfaketime.
 
-A *stressor* is the code that a worker process runs while a fault is active. Its counter `touched` is the number of
-processes that see the shifted clock. A process sees that clock only if it gets the time from the C library. Having
-loaded libfaketime is not enough, because Go programs may load it and still call the kernel directly.
+A *stressor* is the code that a worker process runs while a fault is active. This one also counts the processes that see
+the shifted clock. A process sees that clock only if it gets the time from the C library. Having loaded libfaketime is
+not enough, because Go programs may load it and still call the kernel directly.
 """
 
 from __future__ import annotations
@@ -37,9 +37,15 @@ _LIBC_FILE_PREFIXES: Final = (
     "libresolv",
     "libnss",
 )
-"""The files of the C library itself. They contain the clock symbols whether or not a program uses them."""
+"""The file name prefixes of the C library and libfaketime.
+
+These files contain the clock symbols whether or not a program uses them, so they are not searched.
+"""
 _CHILD_PAGE_FAULTS_FIELD: Final = 8
-"""The index, after the name, of `cminflt` in /proc/PID/stat. It is nonzero once any child has exited."""
+"""The index of `cminflt` among the fields that follow the process name in /proc/PID/stat.
+
+That field counts the minor page faults of exited children, so a nonzero value shows that the process has run a child.
+"""
 
 _START_TIMEOUT_SECONDS: Final = 0.5
 _POLL_INTERVAL_SECONDS: Final = 0.02
@@ -50,8 +56,8 @@ _STOP_TIMEOUT_SECONDS: Final = 0.3
 def sees_fake_time(pid: int, library: str) -> bool:
     """Return whether a process has loaded libfaketime and is likely to be affected by it.
 
-    That is so if its code refers to a clock function of the C library, or if it has run child processes, as a shell
-    does. Raises `OSError` if the process is gone.
+    A process is likely to be affected if its code refers to a clock function of the C library, or if it has run child
+    processes, as a shell does. Raises `OSError` if the process is gone.
     """
     lines = Path(f"/proc/{pid}/maps").read_text(errors="replace").splitlines()
     # The sixth field is the path of the mapped file.
@@ -68,7 +74,7 @@ def sees_fake_time(pid: int, library: str) -> bool:
 
 @functools.cache
 def _references_clock_symbol(path: str) -> bool:
-    """Return whether an ELF file contains the name of a clock function. Every file that calls one has its name."""
+    """Return whether an ELF file contains the name of a clock function, as it must in order to call the function."""
     try:
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
             return data[:4] == b"\x7fELF" and any(data.find(name) >= 0 for name in _CLOCK_SYMBOLS)
@@ -105,9 +111,10 @@ class FaketimeStressor:
             raise StressorError(f"{self._command[0]} ended with exit code {self._process.returncode}")
 
     def work(self) -> float:
-        """Record which of the command's processes see the shifted clock."""
+        """Record which of the command's processes see the shifted clock, and return the seconds until the next call."""
         self._scan_processes()
         if self._process is not None:
+            # Reap the command if it has exited.
             self._process.poll()
         return _SCAN_INTERVAL_SECONDS
 
@@ -122,11 +129,14 @@ class FaketimeStressor:
             time.sleep(_POLL_INTERVAL_SECONDS)
 
     def effect(self) -> dict[str, int]:
-        """Return how many processes have seen the shifted clock."""
+        """Return the counters `touched` and `processes`. Both hold how many processes have seen the shifted clock."""
         return {"touched": len(self._affected_pids), "processes": len(self._affected_pids)}
 
     def _environment(self) -> dict[str, str]:
-        """Return the variables of faketime(1). Monotonic clocks are not shifted, or waits might never end."""
+        """Return the environment variables that load and configure libfaketime.
+
+        Monotonic clocks are not shifted, because timed waits might then never end.
+        """
         return {
             "LD_PRELOAD": self._library,
             "FAKETIME": f"{self._offset_seconds:+f}",

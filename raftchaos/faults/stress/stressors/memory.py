@@ -22,9 +22,11 @@ _POLL_INTERVAL_SECONDS: Final = 0.1
 
 
 class MemoryStressor:
-    """A stressor that allocates `bytes` of memory in chunks, as long as `floor` bytes remain available.
+    """A stressor that allocates memory in chunks.
 
-    The parameter `asked` is only reported back by `effect`, as the goal. It does not influence the allocation.
+    The parameter `bytes` is the amount to allocate, and `floor` is the amount that must remain available. The parameter
+    `asked` is the amount that reports show as the goal. `effect` returns it unchanged, and it does not influence the
+    allocation.
     """
 
     def __init__(self, parameters: Mapping[str, Any]) -> None:
@@ -43,7 +45,10 @@ class MemoryStressor:
             raise StressorError(f"no memory can be allocated: {self._floor_bytes} bytes must stay available")
 
     def work(self) -> float:
-        """Allocate or release one chunk. A chunk takes at most half of the spare memory, to leave some for others."""
+        """Allocate or release one chunk, and return the seconds until the next call.
+
+        A chunk takes at most half of the spare memory, to leave some for other processes.
+        """
         spare_bytes = headroom.available_memory() - self._floor_bytes
         missing_bytes = self._target_bytes - self._held_bytes
         if spare_bytes < 0 and self._chunks:

@@ -39,7 +39,7 @@ class ForkedProcesses:
         self._pids: list[int] = []
 
     def add(self, work: Callable[[], None]) -> None:
-        """Fork a process that runs `work`, a function that returns only if it fails."""
+        """Fork a process that calls `work`. That function should run forever, so returning counts as a failure."""
         parent = os.getpid()
         pid = os.fork()
         if pid:
@@ -107,12 +107,15 @@ class SubprocessStressor:
         if spawn.find_program("stress-ng") is not None:
             self._subprocesses = StressNg(arguments)
             return
-        self._subprocesses = workers = ForkedProcesses()
+        self._subprocesses = forked_processes = ForkedProcesses()
         for task in tasks:
-            workers.add(task)
+            forked_processes.add(task)
 
     def work(self) -> float:
-        """Return the seconds until the next call. Raises `StressorError` if a subprocess has exited."""
+        """Check the subprocesses, and return the seconds until the worker should call this method again.
+
+        Raises `StressorError` if a subprocess has exited.
+        """
         if self._subprocesses is not None:
             self._subprocesses.check()
         return _CHECK_INTERVAL_SECONDS
