@@ -1,6 +1,7 @@
 """Detect whether terminated processes have been replaced.
 
-They count as replaced when the same number of new processes is running and listening on the same sockets.
+They count as replaced when at least as many new processes are running and listening on the same sockets. A *selection*
+is the set of criteria, such as a process name, by which a fault chooses its processes.
 """
 
 from __future__ import annotations
@@ -52,11 +53,11 @@ class ProcessSnapshot:
         if not ended:
             return False
         try:
-            current = reselect()
+            current_matches = reselect()
         except RaftchaosError:  # Nothing matches, or the PID file is being rewritten.
             return True
         old_identities = {(proc.pid, proc.start_ticks) for proc in self.processes}
-        replacements = [proc for proc in current if (proc.pid, proc.start_ticks) not in old_identities]
+        replacements = [proc for proc in current_matches if (proc.pid, proc.start_ticks) not in old_identities]
         if _count_roots(replacements) < _count_roots(ended):
             return True
         needed_listeners = frozenset[str]().union(*(self.listeners[proc.pid] for proc in ended))

@@ -1,7 +1,8 @@
 """Share one expensive scan, such as a scan of /proc, among concurrent threads.
 
-Reverting a hundred faults at once then takes about as many scans as reverting one. The reaper, a small watchdog
-process, imports this module, so the module may use only the standard library.
+With shared scans, reverting a hundred faults at once takes about as many scans as reverting one.
+
+This module may use only the standard library, because it is imported by the reaper, a small watchdog process.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Find the processes that match a selection, and refuse those that must never be affected.
 
-A *selection* matches processes by name, command line, PID file, port or container. It is refused entirely if it matches
-the peer (the raftchaos daemon) itself, init, or a stressor (a process that consumes a resource for a fault).
+A *selection* matches processes by name, command line, PID file, port or container. The whole selection is refused if it
+matches init, a *peer's* own process, or a *stressor*. A peer is a raftchaos daemon, and a stressor is a process that a
+fault starts in order to consume a resource.
 """
 
 from __future__ import annotations
@@ -48,19 +49,21 @@ def select(
     if selection.pid_file is not None:
         pid = read_pid_file(selection.pid_file)
         matches = [proc for proc in matches if proc.pid == pid]
-    scopes = [pods.pod_pids(pod) for pod in target_pods]
+    allowed_pid_sets = [pods.pod_pids(pod) for pod in target_pods]
     if selection.container is not None:
-        scopes = [containers.container_pids(selection.container, all_processes)]
-    if scopes:
-        matches = [proc for proc in matches if any(proc.pid in scope for scope in scopes)]
+        allowed_pid_sets = [containers.container_pids(selection.container, all_processes)]
+    if allowed_pid_sets:
+        matches = [proc for proc in matches if any(proc.pid in allowed_pids for allowed_pids in allowed_pid_sets)]
     if selection.port is not None:  # Each pod or container has its own network namespace.
-        namespace_pids = [oldest_pid(scope) for scope in scopes] or [0]
+        # A namespace is identified by one of its processes. PID 0 stands for the current process.
+        namespace_pids = [oldest_pid(allowed_pids) for allowed_pids in allowed_pid_sets] or [0]
         listener_pids = {
             pid
             for namespace_pid in namespace_pids
             for pid in procfs.pids_listening_on_port(selection.port, matches, namespace_pid=namespace_pid)
         }
         matches = [proc for proc in matches if proc.pid in listener_pids]
+    # A stressor is recognized by a token in its environment.
     stressor_pids = {proc.pid for proc in matches if process_tree.read_token(proc.pid)}
     return check_selection(matches, {*own_pids, *stressor_pids, os.getpid()}, selection.label())
 
@@ -68,10 +71,11 @@ def select(
 def filter_by_patterns(
     all_processes: Iterable[ProcessStatus], name: str | None, command_line: str | None
 ) -> Iterable[ProcessStatus]:
-    """Yield the processes that match both patterns. A pattern of None matches every process.
+    """Yield the processes that match both shell-style patterns. A pattern of None matches every process.
 
-    `name` is compared with the process name and with the program's file name. A command that has the pattern itself
-    among its arguments, such as `raftchaos fault inject` or the shell or `sudo` around it, does not match.
+    `name` is compared with the process name and with the program's file name. `command_line` is compared with the whole
+    command line. It never matches the `raftchaos fault inject` command that specified the pattern, or a shell or `sudo`
+    that runs this command.
     """
     for proc in all_processes:
         program = proc.argv[0].rpartition("/")[2] if proc.argv else ""
@@ -83,10 +87,11 @@ def filter_by_patterns(
 
 
 def _matches_command_line(pattern: str, line: str) -> bool:
-    """Return whether a command line matches the pattern, unless it is the command that injects the fault.
+    """Return whether a command line matches the pattern and is not the command that injects the fault.
 
-    That command contains both the literal pattern and the word `commandLine`. Containing the pattern alone is not
-    enough to be excluded: the command line of Redis, for example, contains `*:6379`.
+    The injecting command is recognized because it contains both the literal pattern and the parameter name
+    `commandLine`. Testing for the literal pattern alone would exclude real targets. For example, the command line of
+    Redis contains `*:6379`, which a user may also give as a pattern.
     """
     return matches_shell_pattern(pattern, line) and not (pattern in line and "commandLine" in line)
 
@@ -94,7 +99,10 @@ def _matches_command_line(pattern: str, line: str) -> bool:
 def check_selection(
     matches: Sequence[ProcessStatus], own_pids: Collection[int], description: str
 ) -> list[ProcessStatus]:
-    """Return the matches without kernel threads, which ignore signals. Raises the same errors as `select`."""
+    """Check that the matches may be affected, and return them without kernel threads, which ignore signals.
+
+    Raises the same errors as `select`.
+    """
     selected = [proc for proc in matches if not proc.is_kernel_thread]
     if not selected:
         detail = ", only threads of the kernel" if matches else ""
@@ -142,7 +150,8 @@ def read_pid_file(path: str) -> int:
 
     Raises:
         NotFound: The file or the process does not exist.
-        Refused: The file contains no PID, or a user who can change the file could not signal the process.
+        Refused: The file is unreadable or contains no PID. Also raised if another user can modify the file and the
+            process belongs to none of the file's possible writers.
     """
     try:
         words = read_regular_file(Path(path), 64).split()
@@ -155,9 +164,9 @@ def read_pid_file(path: str) -> int:
             f"the PID file {path} does not begin with a number", hint="use the PID file that the daemon writes"
         )
     pid = int(words[0])
-    if spawn.is_replaceable_by_others(Path(path)) and (user := _user_of(pid)) not in _possible_writers(path):
+    if spawn.is_replaceable_by_others(Path(path)) and (process_uid := _user_of(pid)) not in _possible_writers(path):
         raise Refused(
-            f"the PID file {path} names a process of the user {user}, but another user can modify the file",
+            f"the PID file {path} names a process of the user {process_uid}, but another user can modify the file",
             hint="select the process by name instead, or make the file and its parent folders writable only by root",
         )
     return pid
@@ -171,10 +180,10 @@ def _user_of(pid: int) -> int:
 
 
 def _possible_writers(path: str) -> set[int]:
-    """Return the UIDs that may have written a file that is not protected from non-root users.
+    """Return the UIDs that may have written a file that non-root users can modify.
 
-    These are the file's owner and the folder's owner, if the latter is not root. If the file is a symbolic link, the
-    owner of the link counts.
+    The result contains the file's owner, and also the folder's owner unless that is root. For a symbolic link, the
+    owner of the link itself is used.
     """
     file_owner = os.lstat(path).st_uid
     folder_owner = os.stat(os.path.dirname(path)).st_uid
@@ -188,7 +197,7 @@ def describe_process_target(target: str) -> str:
 
 
 def make_target_name(kind: str, text: str) -> str:
-    """Return `<kind>:<text>`, truncated with a hash if it is too long, so that names remain distinct."""
+    """Return `<kind>:<text>`. A name that is too long is truncated, and a hash is appended to keep it unique."""
     name = f"{kind}:{text}"
     if len(name) <= _MAX_TARGET_LENGTH:
         return name

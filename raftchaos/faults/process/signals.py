@@ -15,7 +15,7 @@ from typing import Final
 from raftchaos.faults.process.procfs import ProcessHandle
 
 _DELIVERY_TIMEOUT_SECONDS: Final = 0.3
-"""The time within which a process receives a signal, unless it is stopped or blocked in the kernel."""
+"""How long to wait for delivery. A process takes longer only if it is stopped or blocked in the kernel."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
 _IGNORED_BY_DEFAULT: Final = (signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH)
 """The signals that have no effect without a handler (see signal(7))."""
@@ -32,17 +32,22 @@ def is_signal_ignored(status: str, signal_number: int) -> bool:
     def is_in_mask(mask: str) -> bool:
         return bool(int(fields.get(mask, "0"), 16) >> (signal_number - 1) & 1)
 
+    # SigBlk lists the blocked signals, SigCgt those with a handler, and SigIgn the ignored ones.
     if signal_number == signal.SIGKILL or is_in_mask("SigBlk") or is_in_mask("SigCgt"):
         return False
+    # The last number in NSpid is the PID that the process has in its own PID namespace.
     is_init = fields.get("NSpid", "").split()[-1:] == ["1"]
     return is_in_mask("SigIgn") or is_init or signal_number in _IGNORED_BY_DEFAULT
 
 
 async def send_and_confirm(handle: ProcessHandle, signal_number: int) -> bool | None:
-    """Send a signal and wait for its delivery. Raises `PermissionError`.
+    """Send a signal and wait for its delivery.
 
     Returns:
-        True if it was delivered, False if the process ignores or blocks it, and None if the process is gone.
+        True if the signal was delivered, False if the process ignores or blocks it, and None if the process is gone.
+
+    Raises:
+        PermissionError: The current process is not allowed to send the signal.
     """
     status = _read_status(handle.pid)
     if not handle.send_signal(signal_number):
@@ -60,11 +65,11 @@ async def send_and_confirm(handle: ProcessHandle, signal_number: int) -> bool | 
 def _is_signal_pending(status: str | None, signal_number: int) -> bool:
     if status is None:
         return False
-    # Without VmSize the process is exiting. The signal has then taken effect, even if it still shows as pending.
+    # An exiting process has no VmSize line. In that case the signal has taken effect, even if it is listed as pending.
     if "VmSize:" not in status:
         return False
-    pending = [line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd:", "ShdPnd:"))]
-    return any(int(mask, 16) >> (signal_number - 1) & 1 for mask in pending)
+    pending_masks = [line.split()[1] for line in status.splitlines() if line.startswith(("SigPnd:", "ShdPnd:"))]
+    return any(int(mask, 16) >> (signal_number - 1) & 1 for mask in pending_masks)
 
 
 def _read_status(pid: int) -> str | None:

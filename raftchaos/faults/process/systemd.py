@@ -17,7 +17,10 @@ _PROPERTIES: Final = ("LoadState", "ControlGroup")
 
 
 def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
-    """Return the current processes of a unit, which is an empty list if the unit is not running.
+    """Return the current processes of a unit, or an empty list if the unit is not running.
+
+    Args:
+        own_pids: The processes of this peer (the raftchaos daemon).
 
     Raises:
         NotFound: systemd does not know the unit.
@@ -41,9 +44,9 @@ def unit_processes(unit: str, own_pids: Collection[int]) -> list[ProcessStatus]:
 
 
 def is_in_cgroup(cgroup_text: str | None, cgroup: str) -> bool:
-    """Return whether the contents of /proc/PID/cgroup name `cgroup` or one of its descendants.
+    """Return whether a process is in `cgroup` or in one of that cgroup's descendants.
 
-    `cgroup_text` is None for a process that is gone.
+    `cgroup_text` is the contents of /proc/PID/cgroup, or None if the process is gone.
     """
     if cgroup_text is None:
         return False

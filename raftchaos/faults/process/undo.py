@@ -1,6 +1,6 @@
 """Reverts the fault `process_pause`, given the *undo step* (a dictionary) that the fault recorded beforehand.
 
-The reaper, a small watchdog process, imports this module, so the module may use only the standard library.
+This module may use only the standard library, because it is imported by the reaper, a small watchdog process.
 """
 
 from __future__ import annotations
@@ -13,10 +13,14 @@ from raftchaos.faults.process.procfs import ProcessHandle
 
 
 def resume(step: dict[str, Any]) -> dict[str, int]:
-    """Resume the process with the step's `pid` and `start` time. A missing or running process is not an error.
+    """Resume the process that the step identifies by `pid` and `start` (its start time).
 
-    SIGCONT is sent even if the process is not stopped, because SIGSTOP may still be pending while it waits for a disk.
-    The result holds the fault's counters, in which `touched` is the number of processes affected.
+    It is not an error if the process is gone or is already running. SIGCONT is sent even if the process is not stopped,
+    because the earlier SIGSTOP may still be pending while the process is blocked on disk I/O.
+
+    Returns:
+        The fault's counters, or an empty dictionary if the process was not stopped. `signalled` counts the processes
+        that were signaled. `touched` is the counter in which every fault reports how many things it affected.
     """
     with ProcessHandle(int(step["pid"]), int(step["start"])) as handle:
         proc = handle.read_info()

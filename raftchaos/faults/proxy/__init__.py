@@ -1,4 +1,4 @@
-"""The main process's side of the faults that proxies inject.
+"""Controls proxy faults, which disturb the traffic that passes through a proxy, from the main process.
 
 The faults themselves are implemented in `raftchaos.proxy.faults` and run in the *data plane*, the process that hosts
 all proxies of a node. This package chooses the proxies, records how to revert each fault, and sends requests to the
@@ -6,7 +6,7 @@ data plane.
 
 - `managed` handles the faults of experiments. The cluster's leader schedules them, and they are injected and reverted
   like any other fault.
-- `unmanaged` handles the faults that a caller sets directly through the toxiproxy API. They belong to no experiment,
-  and end when the main process dies or hangs, or when the node's *lease* (its time-limited permission to keep faults
+- `unmanaged` handles the faults that a caller sets directly through the toxiproxy API. They belong to no experiment.
+  They end when the main process dies or hangs, or when the node's *lease* (its time-limited permission to keep faults
   active) expires.
 """

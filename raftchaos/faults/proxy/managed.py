@@ -1,11 +1,11 @@
-"""Adapts the faults that the data plane implements to the `Fault` interface.
+"""Adapts the proxy faults of experiments to the `Fault` interface.
 
-The *data plane* is the process that runs all proxies of a node. This module resolves the target proxies and forwards
-requests to the data plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections
-there.
+These faults are called *managed* because the cluster schedules them. They are implemented in the *data plane*, the
+process that runs all proxies of a node. This module resolves the target proxies and forwards requests to the data
+plane. For a fault on a pod, it also starts a proxy in the pod and redirects the pod's connections to that proxy.
 
-An *injection* is one fault on one proxy, identified by a key and a target. The *lease* is the time until which the node
-may keep faults active.
+An *injection* is one fault on one proxy. It is identified by a *key*, which names the fault, and a *target*, which
+names the proxy. The *lease* is the time until which the node may keep faults active.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
 class ProxyFault(CatalogueFault[ProxyParameters]):
     """A fault that a proxy injects. A target is `proxy:<name>`: a proxy of the node, or one inside a pod."""
 
+    # The data plane switches a periodic fault on and off by itself.
     pulses_itself = True
+    # The data plane also ends the fault when the lease expires.
     holds_deadline = True
 
     def __init__(self, catalogue: FaultType, host: Host) -> None:
@@ -51,12 +53,14 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
 
         If a proxy's upstream is a cluster of servers, the proxies of the individual servers are included.
 
-        If the fault targets pods, the result is instead the pods' ports or their calls to a remote host.
+        If the fault is aimed at pods, each target is instead a port of a pod. If `parameters.calls` names a remote
+        host, each target stands for one pod's outgoing connections to that host.
         """
         if node.pods and parameters.calls:
             terminates_tls = parameters.needs_issued_certificate or self._requires_http(parameters)
             return self._pod_redirector.resolve_calls(node.pods, parameters.calls.lower(), terminate_tls=terminates_tls)
         if node.pods:
+            # `node.disarmed` lists the safety checks that the experiment has disabled.
             return self._pod_redirector.resolve(
                 node.pods, exempt_kubelet=KUBELET_PROBES_SAFETY_NET not in node.disarmed
             )
@@ -69,6 +73,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
                 hint=RunCommand("correct the name, or add the proxy", "raftchaos proxy add NAME LISTEN UPSTREAM"),
             )
         without_certificate = (
+            # `_mitm_proxies` returns the proxies that terminate TLS with a certificate that raftchaos has issued.
             sorted(set(selected) - self._mitm_proxies()) if parameters.needs_issued_certificate else []
         )
         if without_certificate:
@@ -78,15 +83,21 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
                 f"proxy {proxy}",
                 hint="add the proxy with `--certificate auto`, and start its clients with `raftchaos exec`",
             )
-        passthrough = sorted(node.tls_passthrough_proxies.intersection(selected))
-        if passthrough and (parameters.proxy or len(passthrough) == len(selected)) and self._requires_http(parameters):
+        # An HTTP fault cannot work on a proxy that relays TLS without decrypting it. Refuse the fault if the user named
+        # such a proxy, or if there is no other kind.
+        passthrough_proxies = sorted(node.tls_passthrough_proxies.intersection(selected))
+        if (
+            passthrough_proxies
+            and (parameters.proxy or len(passthrough_proxies) == len(selected))
+            and self._requires_http(parameters)
+        ):
             raise Refused(
-                explain_protocol_mismatch("TLS", self.type, f"proxy {passthrough[0]}"),
+                explain_protocol_mismatch("TLS", self.type, f"proxy {passthrough_proxies[0]}"),
                 hint="make the proxy terminate TLS (`raftchaos proxy add --certificate`, or `https://…` as its "
                 "upstream), or use a TCP-level fault",
             )
-        cluster_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
-        return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *cluster_proxies}))
+        member_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
+        return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *member_proxies}))
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
         return self._catalogue.protocol == "http" or (
@@ -94,11 +105,11 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         )
 
     def dry_run(self, parameters: ProxyParameters, target: str) -> str | None:
-        """Describe the side effects on a pod, such as kubelet probes that cannot be exempted."""
+        """Describe the side effects on a pod, such as kubelet probes that cannot be exempted from the fault."""
         return self._pod_redirector.dry_run(target)
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the steps that revert the fault. They run in reverse, so a pod's redirect is removed first."""
+        """Return the steps that revert the fault. They run in reverse order, so a pod's redirect is removed first."""
         redirect_steps = (
             self._pod_redirector.undo_steps(key, target) if self._pod_redirector.is_pod_target(target) else []
         )
@@ -109,15 +120,21 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
 
     async def inject(self, key: str, target: str, parameters: ProxyParameters, seed: int, lease_end: float) -> None:
         """Start the fault in the data plane, which enforces the end of the lease by itself."""
-        name = target.removeprefix(PROXY_TARGET_PREFIX)
+        proxy_name = target.removeprefix(PROXY_TARGET_PREFIX)
         is_in_pod = self._pod_redirector.is_pod_target(target)
         if is_in_pod:
             await self._pod_redirector.acquire_proxy(target)
             self._injections_with_pod_proxy.add((key, target))
-        encoded = encode_for_proxy(parameters)
+        encoded_parameters = encode_for_proxy(parameters)
         exempt_probes = self._pod_redirector.exempt_probes(target)
         spec = FaultSpec(
-            data_plane_key(key, target), self.type, name, encoded, seed, lease_end, exempt_probes=exempt_probes
+            data_plane_key(key, target),
+            self.type,
+            proxy_name,
+            encoded_parameters,
+            seed,
+            lease_end,
+            exempt_probes=exempt_probes,
         )
         await self._proxy.inject(spec)
         if is_in_pod:  # Redirect last, so that no connection reaches a proxy that is not ready.
@@ -130,27 +147,30 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         has_pod_proxy = (key, target) in self._injections_with_pod_proxy
         if has_pod_proxy:
             await self._pod_redirector.stop_redirect(key, target)
-        effect = await self._proxy.revert(data_plane_key(key, target))
+        counters = await self._proxy.revert(data_plane_key(key, target))
         if has_pod_proxy:
-            effect = {**effect, **await self._pod_redirector.finish_redirect(key, target)}
+            counters = {**counters, **await self._pod_redirector.finish_redirect(key, target)}
             self._injections_with_pod_proxy.discard((key, target))
             await self._pod_redirector.release_proxy(target)
-        return effect
+        return counters
 
     async def renew(self, lease_end: float) -> None:
-        """Extend the redirect rules in pods. The data plane receives the lease separately."""
+        """Extend the expiry time of the redirect rules in pods. The data plane receives the lease separately."""
         await self._pod_redirector.renew(lease_end)
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose redirect is gone, or that the data plane has expired or refused."""
-        expected = set(self._active)
-        if not expected or not self._proxy.ready:
+        """Return the injections that have ended without being reverted, each with the reason.
+
+        An injection ends this way if its redirect is gone, or if the data plane no longer lists the fault as active.
+        """
+        expected_injections = set(self._active)
+        if not expected_injections or not self._proxy.ready:
             return self._pod_redirector.ended_early()
-        active = await self._proxy.types_and_proxies()
+        active_faults = await self._proxy.types_and_proxies()
         ended = {
             injection_id: "the proxy process has ended the fault"
-            for injection_id in expected
-            if data_plane_key(*injection_id) not in active
+            for injection_id in expected_injections
+            if data_plane_key(*injection_id) not in active_faults
         }
         return {**self._pod_redirector.ended_early(), **ended}
 
@@ -160,12 +180,12 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         return {**counters, **self._pod_redirector.effects(target)} if counters else {}
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return the injections of this type that the data plane reports as active."""
-        active = await self._proxy.types_and_proxies()
+        """Return the key and target of each injection of this fault type that the data plane reports as active."""
+        active_faults = await self._proxy.types_and_proxies()
         return [
-            (key.rpartition("@")[0] or key, PROXY_TARGET_PREFIX + name)
-            for key, (fault, name) in active.items()
-            if fault == self.type
+            (combined_key.rpartition("@")[0] or combined_key, PROXY_TARGET_PREFIX + proxy_name)
+            for combined_key, (fault_type, proxy_name) in active_faults.items()
+            if fault_type == self.type
         ]
 
     async def forget(self, key: str, target: str) -> None:
@@ -180,9 +200,9 @@ def build_proxy_fault(name: str, host: Host) -> ProxyFault:
 
 
 async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fault]) -> frozenset[str]:
-    """Return the proxies that have relayed TLS but seen no requests.
+    """Return the proxies that have relayed TLS connections without decrypting them, and have parsed no requests.
 
-    The result is empty if the data plane does not respond, or none of `faults` is a proxy fault.
+    The result is empty if the data plane does not respond, or if none of `faults` is a proxy fault.
     """
     if not proxy.ready or not any(isinstance(fault, ProxyFault) for fault in faults):
         return frozenset()
@@ -194,9 +214,9 @@ async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fau
 
 
 def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
-    """Encode parameters for the data plane, including the internal ones that documents cannot set.
+    """Encode parameters for the data plane, including the internal ones that users cannot set in an experiment.
 
-    The parameters that choose the proxy are left out, because a `FaultSpec` names its proxy itself.
+    The parameters that choose the proxy are left out, because `FaultSpec` has a separate field for the proxy.
     """
     encoded: dict[str, Any] = to_builtins(parameters)
     return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}

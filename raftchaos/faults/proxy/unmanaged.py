@@ -1,16 +1,19 @@
 """Unmanaged faults, which a caller sets directly on the node's proxies through the toxiproxy API.
 
-These faults belong to no experiment, and the cluster's leader does not schedule them. Like all faults, they end when
-the node's *lease* (its time-limited permission to keep faults active) expires. Unlike other faults, they may be set
-while there is no lease, because the user may be testing a machine that has lost its cluster.
+These faults belong to no experiment, and the cluster's leader does not schedule them. A *key* identifies a group of
+faults that were set together, and an *injection* is one of those faults on one proxy.
 
-Their records in the undo journal therefore name the main process as the *holder*. The reaper (the watchdog process)
-reverts such records only when the holder dies. This module itself reverts them when the node's lease expires.
+Two separate leases limit how long the faults stay active:
 
-The *data plane*, the process that runs the proxies, keeps the faults active under a separate lease, `MAIN_LEASE`. This
-module renews that lease, so the faults also end if the main process hangs for too long.
+- The *node's lease* is the cluster's time-limited permission to keep faults active. When it expires, this module
+  reverts the existing faults. However, new faults may be set without this lease, because the user may be testing a
+  machine that has lost contact with its cluster.
+- `MAIN_LEASE` is enforced by the *data plane*, the process that runs the proxies. This module renews it from the main
+  process, so the faults end if the main process hangs for too long.
 
-A *key* identifies a group of faults that were set together, and an *injection* is one of those faults on one proxy.
+Each key also has a record in the *undo journal*, the file that says how to revert each fault. The record names the main
+process as its *holder*. The reaper (the watchdog process) therefore ignores the node's lease for this record, and
+reverts it only when the main process dies.
 """
 
 from __future__ import annotations
@@ -54,11 +57,11 @@ class _PendingRevert:
 
     injections: tuple[Injection, ...]
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held during a revert. A concurrent revert would find that the executor has forgotten the key."""
+    """Allows only one revert at a time, because the first one that succeeds removes the key from the executor."""
 
 
 class UnmanagedFaults:
-    """The faults that callers have set. `run` renews their lease, and ends them when they are not allowed."""
+    """The faults that callers have set. `run` renews `MAIN_LEASE`, and ends the faults once they are not allowed."""
 
     def __init__(
         self,
@@ -69,11 +72,11 @@ class UnmanagedFaults:
         incarnation: int,
         check: Callable[[], None],
     ) -> None:
-        """Start without faults.
+        """Initialize the object with no active faults.
 
         Args:
-            incarnation: A number that differs for each start of the main process, which keeps keys unique.
-            check: Raises `Refused` with the reason whenever no fault may be active.
+            incarnation: A number that differs for each start of the main process. It keeps keys unique.
+            check: A callback that raises `Refused`, with the reason, while faults are forbidden on this node.
         """
         self._executor = executor
         self._proxy = proxy
@@ -85,6 +88,7 @@ class UnmanagedFaults:
         self._active: dict[str, tuple[Injection, ...]] = {}
         self._pending_reverts: dict[str, _PendingRevert] = {}
         self._change_count = 0
+        # The end of `MAIN_LEASE`, not of the node's lease.
         self._lease_end = 0.0
         self._stopping = False
         self._wakeup = asyncio.Event()
@@ -124,20 +128,21 @@ class UnmanagedFaults:
             raise
         self._active[key] = self._starting.pop(key)
         if len(self._active) == 1:
-            self.wake()  # There is now a lease to renew.
+            self.wake()  # This is the first active key, so `run` must start renewing `MAIN_LEASE`.
         return key
 
     async def replace_all(self, key: str, faults: Sequence[RequestedFault]) -> None:
         """Replace the faults of a key with the same number of other faults.
 
-        The existing undo record covers the new faults, so this does not wait for the disk. If the data plane refuses
-        them, the old faults remain. After any other error the key is reverted, because it is unknown which faults are
-        active.
+        The key's record in the undo journal also covers the new faults, so nothing is written to disk. If the data
+        plane refuses the new faults, the old ones remain. After any other error the key is reverted, because it is
+        unknown which faults are active.
         """
         await self._wait_until_ready()
         if key not in self._active:
             raise Refused("the fault was reverted in the meantime")
-        self._change_count += 1  # This changes the seed, so that each change draws a different sample.
+        # The count seeds the faults, so their random choices differ after each change.
+        self._change_count += 1
         current = self._active[key]
         replacements = [
             self._create_injection(key, injection.index, fault, injection.target)
@@ -151,7 +156,8 @@ class UnmanagedFaults:
             await self.revert(key)
             raise
         finally:
-            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+            # If the key was reverted during the call, the new faults must not stay.
+            if key not in self._active:
                 await self._remove_from_data_plane(replacements)
         for injection, replacement in zip(current, replacements, strict=True):
             injection.fault = replacement.fault
@@ -161,7 +167,8 @@ class UnmanagedFaults:
     async def reinject(self, proxy: str) -> None:
         """Inject the faults of a proxy again, after that proxy was replaced by a new one of the same name.
 
-        The first fault that fails and all later ones are reverted, so that no inactive fault is reported as active.
+        If injecting the faults of one key fails, that key and all remaining keys are reverted, so that no inactive
+        fault is reported as active.
         """
         problem: RaftchaosError | None = None
         for key in self._keys_on_proxy(proxy):
@@ -174,7 +181,7 @@ class UnmanagedFaults:
                 problem = error
             if problem is not None:
                 await self.revert(key)
-            if key not in self._active:  # The key was reverted meanwhile, so remove what was injected since.
+            if key not in self._active:  # The key has been reverted, so the faults just sent must not stay.
                 await self._remove_from_data_plane(injections)
         if problem is not None:
             raise problem
@@ -185,13 +192,13 @@ class UnmanagedFaults:
             await self.revert(key)
 
     async def revert(self, key: str) -> None:
-        """Revert the faults of a key. This is idempotent, and `run` retries it if it fails."""
+        """Revert the faults of a key. This is idempotent. If the revert fails, `run` retries it."""
         if key in self._active:
             self._schedule_revert([key])
             await self._try_revert(key)
 
     async def stop(self) -> None:
-        """Refuse new faults and revert all existing ones, because the peer is shutting down."""
+        """Refuse new faults and revert all existing ones. This is called when raftchaos shuts down."""
         self._stopping = True
         self._schedule_revert_all("the peer is shutting down")
         await asyncio.gather(*(self._try_revert(key) for key in list(self._pending_reverts)))
@@ -199,7 +206,7 @@ class UnmanagedFaults:
     # ---- leases
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """Do nothing when the node's lease is renewed."""
+        """Do nothing when the node's lease is renewed, because the data plane uses `MAIN_LEASE` for these faults."""
 
     def on_lapsed(self, epoch: int) -> None:
         """End all faults, because the node's lease has expired."""
@@ -242,8 +249,9 @@ class UnmanagedFaults:
             self._schedule_revert_all(str(error))
             return
         self._renew()
-        unfinished = self._executor.unfinished_runs()
-        reverted_externally = [key for key in self._active if key not in unfinished]
+        # A key whose journal record is no longer open was reverted by another process.
+        open_keys = self._executor.unfinished_runs()
+        reverted_externally = [key for key in self._active if key not in open_keys]
         if reverted_externally:
             log.warning("these faults were reverted manually: %s", ", ".join(reverted_externally))
             self._schedule_revert(reverted_externally)
@@ -261,6 +269,7 @@ class UnmanagedFaults:
             self._check_can_inject()
 
     def _is_ready(self) -> bool:
+        """Return whether the data plane is ready and all faults from before the last restart are reverted."""
         return self._executor.has_reverted_leftovers and self._proxy.ready
 
     def _check_can_inject(self, *, allow_unready: bool = False) -> None:
@@ -271,9 +280,11 @@ class UnmanagedFaults:
             raise Refused("the reaper or the proxy process of this node is not ready", hint="try again in a second")
 
     def _renew(self) -> None:
-        """Extend `MAIN_LEASE`. Calls in quick succession are skipped, since each change makes several.
+        """Extend `MAIN_LEASE`, unless it was extended very recently.
 
-        An expired lease is not extended. Its faults have ended, which `run` reports.
+        Changing a fault calls this method several times in quick succession, and only the first call is needed. If the
+        lease has expired while faults were active, it is not extended: those faults have already ended, and `run` must
+        notice and report that.
         """
         now = self._clock.boot()
         end = now + limits.TOXIPROXY_LEASE
@@ -298,7 +309,8 @@ class UnmanagedFaults:
         ]
 
     async def _send_to_data_plane(self, injections: Sequence[Injection]) -> None:
-        self._check_can_inject()  # Check again, because writing the undo record may have been slow.
+        # Callers check earlier too, but a slow write to the journal may have followed.
+        self._check_can_inject()
         self._renew()
         try:
             async with asyncio.timeout(limits.INJECT_TIMEOUT):
@@ -325,23 +337,23 @@ class UnmanagedFaults:
             self._pending_reverts[key] = _PendingRevert(self._active.pop(key))
 
     async def _try_revert(self, key: str) -> None:
-        """Make one attempt to revert a key that is scheduled for it."""
+        """Make one attempt to revert a key, if it is in `_pending_reverts`."""
         pending = self._pending_reverts.get(key)
         if pending is None:
             return
         async with pending.lock:
             if key not in self._pending_reverts:
                 return
-            revert = await self._executor.revert(key)
-            if revert.ok:
+            result = await self._executor.revert(key)
+            if result.ok:
                 del self._pending_reverts[key]
                 await self._executor.forget(key)
             else:
-                log.warning("%s could not be reverted yet: %s", key, revert.error)
+                log.warning("%s could not be reverted yet: %s", key, result.error)
 
     async def _remove_from_data_plane(self, injections: Sequence[Injection]) -> None:
         for injection in injections:
             try:
                 await self._proxy.revert(data_plane_key(injection.key, injection.target))
-            except RaftchaosError as error:  # Reverting the undo record reports the error, and retries.
+            except RaftchaosError as error:  # The revert of the whole key reports such errors and is retried.
                 log.debug("%s could not be reverted immediately: %s", injection.key, error)

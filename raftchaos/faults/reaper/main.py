@@ -53,13 +53,17 @@ RETRY_BACKOFF_SECONDS: Final = (0.1, 1.0)
 _MARK_RETRY_SECONDS: Final = 30.0
 """How long the reaper keeps trying to write done marks after the main process has died."""
 _ALL_RUNS: Final = ""
-"""Takes the place of a run's ID for a problem that concerns all runs."""
+"""A placeholder for the run ID, used as the key of a problem that concerns all runs."""
 _MAX_SLOW_REVERTS: Final = 32
 """The number of threads for reverts that may hang."""
 
 
 class ReaperJournal:
-    """The reaper's access to the undo journal, with timeouts. `thread` must run one call at a time."""
+    """The reaper's access to the undo journal, with timeouts.
+
+    `thread` is the executor for all file I/O, and must have a single worker. `reverter.unmarked` holds the runs that
+    are reverted but have no done mark yet.
+    """
 
     def __init__(self, journal: UndoJournal, reverter: Reverter, thread: Executor) -> None:
         self._journal = journal
@@ -74,7 +78,10 @@ class ReaperJournal:
         """Whether the journal is corrupt or has an unsupported format, which needs manual repair."""
 
     def open_records(self) -> list[UndoRecord]:
-        """Return the records that are not yet reverted, oldest first. Falls back to the last successful read."""
+        """Return the records that are not yet reverted, oldest first.
+
+        If the journal cannot be read, the records from the last successful read are used.
+        """
         problem = None
         was_pending = self._reading is not None
         if self._reading is None:
@@ -90,7 +97,7 @@ class ReaperJournal:
         else:
             self._reading = None
             self.is_damaged = False
-            if was_pending:  # The result of an earlier request may be stale.
+            if was_pending:  # This read was started by an earlier call and may be stale, so read again.
                 return self.open_records()
         if problem and problem != self.read_problem:
             log.error("%s; %d open records are known", problem, len(self._cached_records))
@@ -99,11 +106,11 @@ class ReaperJournal:
 
     @property
     def is_writing(self) -> bool:
-        """Whether the thread is still writing. It holds the journal's lock until it has finished."""
+        """Whether the I/O thread is still writing done marks. The journal stays locked until the write has finished."""
         return self._writing is not None and not self._writing.done()
 
     def mark_done(self) -> str | None:
-        """Mark the reverted runs done and release the journal's lock. Returns the problem, or None."""
+        """Write done marks for the reverted runs and release the journal's lock. Return an error message, or None."""
         timeout = 0.0 if self.is_writing else DISK_TIMEOUT_SECONDS
         if self._writing is None or self._writing.done():
             self._writing = self._thread.submit(self._write)
@@ -125,7 +132,7 @@ class ReaperJournal:
 
 
 class Reaper:
-    """The reaper's event loop. `lease_end` is in seconds of CLOCK_BOOTTIME, or 0.0 if there is no lease."""
+    """The reaper's event loop. `lease_end` is a CLOCK_BOOTTIME timestamp in seconds, or 0.0 if there is no lease."""
 
     def __init__(self, data_dir: Path, main: WatchedProcess, lease_end: float) -> None:
         self._data_dir = data_dir
@@ -139,11 +146,11 @@ class Reaper:
         self._control: ControlSocket | None = None
         self._socket_setup: Future[ControlSocket] | None = None
         self._socket_error = ""
-        """The last error in creating the control socket, so that it is logged only once."""
+        """The last error from creating the control socket. It is kept so that the same error is logged only once."""
         self._expiry_handled = False
         """Whether the reaper has acted on the expiry of the current lease."""
         self._overdue: set[str] = set()
-        """The runs of expired leases that are not yet reverted, or not yet marked done."""
+        """The runs that should have ended, but are not yet reverted or not yet marked done."""
         self._problems: dict[str, str] = {}
         self._retry_at = 0.0
         self._backoff = Backoff(*RETRY_BACKOFF_SECONDS)
@@ -176,7 +183,10 @@ class Reaper:
             self._journal.close()
 
     def _ensure_control_socket(self, write_pid_files: Callable[[], None]) -> None:
-        """Open the control socket once the disk allows it, without letting a hung disk block reverts."""
+        """Open the control socket if it is not open yet.
+
+        The socket file is created in the I/O thread, so that a hung disk does not block reverts.
+        """
         if self._control is not None:
             return
 
@@ -218,13 +228,15 @@ class Reaper:
             self._reap(everything=True)  # The main process opened a record before it noticed the expiry.
         self._main_died_at = min(self._main_died_at, now) if main_is_dead else math.inf
         if main_is_dead and not open_records and (not self._overdue or self._should_abandon_marks(now)):
-            # An unreadable journal may hold open records, so the reaper stays. A damaged one needs manual repair.
+            # If the journal is only temporarily unreadable, it may contain open records, so the reaper keeps running.
+            # If it is damaged, only manual repair can help, so the reaper exits.
             self._should_exit = self._journal_io.is_damaged or not self._journal_io.read_problem
 
     def _should_abandon_marks(self, now: float) -> bool:
-        """Return whether everything is reverted, but the disk has rejected the done marks for too long.
+        """Return whether to give up on the done marks: all runs are reverted, but writes have failed for too long.
 
-        The next start then reverts those runs again. If the disk hangs instead of failing, the reaper keeps waiting.
+        Without the marks, the runs are reverted again when raftchaos next starts. If a write hangs instead of failing,
+        the reaper keeps waiting for it.
         """
         all_reverted = self._overdue <= self._reverter.unmarked.keys()
         return all_reverted and now > self._main_died_at + _MARK_RETRY_SECONDS and not self._journal_io.is_writing
@@ -248,7 +260,11 @@ class Reaper:
     # ---- reverting
 
     def _reap(self, *, everything: bool) -> None:
-        """Revert runs and mark them done. Unless `everything` is set, only retry the runs in `_overdue`."""
+        """Revert runs and mark them done.
+
+        If `everything` is true, this covers all runs that `_runs_to_revert` returns. Otherwise it only retries the runs
+        in `_overdue`.
+        """
         if not self._take_lock():
             self._schedule_retry({_ALL_RUNS: "the undo journal's lock is held"})
             return
@@ -280,16 +296,17 @@ class Reaper:
             self._backoff.reset()
 
     def _take_lock(self) -> bool:
-        """Take the journal's lock, and return whether reverting may begin.
+        """Try to take the journal's lock, and return whether reverting may begin.
 
-        If the main process holds the lock for too long, it is stuck in an injection and is killed. A killed process
-        that is blocked on a disk keeps the lock but can do nothing more. Reverting then begins without the lock, and is
-        repeated once the lock is free.
+        If the main process holds the lock for too long, it is assumed to be stuck while injecting a fault, and is
+        killed. A killed process that is blocked on disk I/O keeps the lock, but runs no more code. In that case,
+        reverting begins without the lock and is repeated once the lock is free.
         """
         if self._journal_io.is_writing or self._journal.try_lock_for(limits.REAPER_LOCK_TIMEOUT):
             return True
         if self._main.alive() and not self._lease_end:
-            return False  # The main process never had a lease, so another process holds the lock.
+            # Without a lease, the main process cannot be injecting, so another process has the lock.
+            return False
         if not self._killed_main:
             waited_seconds = limits.REAPER_LOCK_TIMEOUT
             log.error(
@@ -346,7 +363,11 @@ def boot_clock() -> float:
 
 
 def take_reaper_lock(data_dir: Path) -> int | None:
-    """Take the lock that admits one reaper, and return the descriptor that holds it, or None if it is taken."""
+    """Take the lock that allows only one reaper per data directory.
+
+    Returns:
+        The file descriptor that holds the lock, or None if another process holds it.
+    """
     fd = open_lock(data_dir / "undo" / "reaper.lock")
     deadline = time.monotonic() + _REAPER_LOCK_TIMEOUT_SECONDS
     while True:
@@ -370,10 +391,14 @@ def read_pid_file(path: Path) -> tuple[int, int]:
 
 
 def _write_pid_files(directory: Path, lock_fd: int, pid: int, start: int) -> None:
-    """Write two PID files: the reaper's, which the main process reads, and the main process's, for a later reaper.
+    """Record the PID and start time of both the reaper and the main process.
 
-    The proxy process may start that later reaper. If the disk is full, the second file still names an earlier, dead
-    main process, so the later reaper reverts all open records.
+    The reaper's values go into its lock file, where the main process reads them. The main process's values, `pid` and
+    `start`, go into the file `main`. A replacement reaper reads that file if it is started without `--main-pid`, for
+    example by the process that runs the proxies.
+
+    Write errors are ignored. If the disk is full, `main` still names an earlier main process, which is dead. A
+    replacement reaper then errs on the safe side and reverts all open records.
     """
     with contextlib.suppress(OSError):
         os.ftruncate(lock_fd, 0)

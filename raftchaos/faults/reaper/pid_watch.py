@@ -1,4 +1,4 @@
-"""Watches and kills a process that is identified by its PID and start time, because PIDs are reused."""
+"""Watches and kills a process. Because PIDs are reused, the process is identified by both PID and start time."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class ProcessStat:
     cpu_ticks: int
     """The CPU time of the process and its exited children, in clock ticks."""
     has_pending_sigkill: bool
-    """Whether SIGKILL is pending. The process runs no more code, but cannot exit while blocked on a disk."""
+    """Whether SIGKILL is pending. If so, the process runs no more code, but cannot exit while blocked on disk I/O."""
 
 
 def read_stat(pid: int) -> ProcessStat | None:
@@ -98,7 +98,10 @@ class WatchedProcess:
         return self._pidfd
 
     def alive(self) -> bool:
-        """Return whether the process is running. Zombies and killed processes that are blocked on a disk are not."""
+        """Return whether the process is running.
+
+        The result is False for a zombie, and for a process that was killed but is still blocked on disk I/O.
+        """
         if self._pidfd >= 0:
             poll = select.poll()
             poll.register(self._pidfd, select.POLLIN)
@@ -114,10 +117,10 @@ class WatchedProcess:
         )
 
     def kill(self) -> None:
-        """Send SIGKILL to the process and its process group.
+        """Send SIGKILL to the process and, if it is a process group leader, to its whole group.
 
-        If the process does not lead its group, the group belongs to a shell or a script. Only the process's descendants
-        in that group are then killed.
+        If the process is not the leader, the group belongs to the shell or script that started it. In that case, only
+        the process and its descendants within the group are killed.
         """
         victims = [stat.pid for stat in self._group_members()]
         if self.alive():
@@ -133,16 +136,17 @@ class WatchedProcess:
             self._pidfd = -1
 
     def _group_members(self) -> list[ProcessStat]:
+        """Return the members of the process group that `kill` should signal."""
         stat_by_pid = {stat.pid: stat for stat in _live_processes()}
         if self._is_group_leader:
             return [stat for stat in stat_by_pid.values() if stat.group == self.pid and stat.session == self._session]
-        own_stat = stat_by_pid.get(self.pid)
-        if own_stat is None or own_stat.start_ticks != self.start:
+        watched_stat = stat_by_pid.get(self.pid)
+        if watched_stat is None or watched_stat.start_ticks != self.start:
             return []
         return [
             stat
             for stat in stat_by_pid.values()
-            if stat.group == own_stat.group and _is_descendant(stat, self.pid, stat_by_pid)
+            if stat.group == watched_stat.group and _is_descendant(stat, self.pid, stat_by_pid)
         ]
 
 

@@ -1,14 +1,17 @@
 """The reaper's control protocol, and the synchronous server for it.
 
-The *reaper* is the watchdog process that reverts all faults when the main process dies or its *lease* (the time until
-which faults may stay active) expires. The main process is the client.
+The *reaper* is the watchdog process that reverts all faults when the main process dies or the *lease* (the time until
+which faults may stay active) expires. The reaper is the server, and the main process is the client.
 
-Messages are framed by `raftchaos.records.wire`. The requests and the fields of their responses are:
+Messages are framed by `raftchaos.records.wire`. There are four requests:
 
-- `hello` returns `pid`, `main_pid`, `main_start` and `lease_end`.
-- `lease` takes `end` and returns `lease_end`. If the old lease has expired, its faults are reverted first.
-- `stop` announces that the main process is shutting down. It is refused until all faults are reverted.
-- `retire` announces that a new main process is taking over. It is refused while the old one is alive.
+- `hello` returns the reaper's `pid`, the PID and start time of the main process that it watches (`main_pid` and
+  `main_start`), and the current `lease_end`.
+- `lease` extends the lease to `end` and returns `lease_end`. If the old lease has expired, the reaper first reverts the
+  faults that were injected under it.
+- `stop` asks the reaper to exit because the main process is shutting down. It is refused until all faults are reverted.
+- `retire` asks the reaper to exit because a new main process is taking over. It is refused while the old main process
+  is alive.
 """
 
 from __future__ import annotations
@@ -33,11 +36,12 @@ class ControlSocket:
     """The reaper's Unix socket in the data directory. After `open`, it passes each request to a handler."""
 
     def __init__(self, directory: Path) -> None:
-        """Create the socket, which blocks for as long as the disk does. Raises `OSError`."""
+        """Create the listening socket. This call blocks if the disk hangs, and raises `OSError` on failure."""
         self._path = directory / SOCKET_NAME
         self._clients: dict[socket.socket, FrameDecoder] = {}
         self._listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self._path.unlink(missing_ok=True)  # We hold the reaper's lock, so an existing socket is stale.
+        # Only one reaper runs at a time, so an existing socket file is stale.
+        self._path.unlink(missing_ok=True)
         with short_socket_path(self._path) as name:
             self._listener.bind(name)
         self._path.chmod(0o600)
@@ -72,12 +76,12 @@ class ControlSocket:
     def _read(self, client: socket.socket) -> None:
         try:
             data = client.recv(65536)
-            frames = self._clients[client]
+            decoder = self._clients[client]
             if not data:
                 self._disconnect(client)
                 return
-            frames.feed(data)
-            while (body := frames.next_frame()) is not None:
+            decoder.feed(data)
+            while (body := decoder.next_frame()) is not None:
                 message = decode(body)
                 client.sendall(encode({"id": message.get("id"), **self._handle(message)}))
         except (OSError, ValueError):

@@ -37,12 +37,12 @@ _MAX_RESTART_DELAY_SECONDS: Final = 1.0
 
 
 def reaper_command(data_dir: Path) -> list[str]:
-    """Return the command that starts a reaper, which finds the main process in the file `undo/main`."""
+    """Return the command that starts a reaper. That reaper reads the main process's PID from the file `undo/main`."""
     return spawn.python_command("-m", "raftchaos.faults.reaper.main", "--data-dir", str(data_dir.absolute()))
 
 
 def start_reaper(data_dir: Path, lease_end: float = 0.0) -> spawn.Process:
-    """Start a reaper that watches this process, which must own the data directory.
+    """Start a reaper that watches the current process. The current process must own the data directory.
 
     The reaper first reverts the faults that an earlier main process left active. It exits at once if another reaper is
     running.
@@ -56,18 +56,19 @@ def start_reaper(data_dir: Path, lease_end: float = 0.0) -> spawn.Process:
 
 
 def restore_journal(data_dir: Path) -> None:
-    """Restore the undo journal after the data directory was emptied, so that the next reaper can revert its faults.
+    """Restore the undo journal (the file that records how to revert each fault) after the data directory was emptied.
 
-    Raises `OSError` or `RaftchaosError` on failure.
+    The next reaper can then revert the faults that the journal lists. Raises `OSError` or `RaftchaosError` on failure.
     """
     with contextlib.closing(UndoJournal(data_dir)) as journal:
         journal.recover(_CONNECT_TIMEOUT_SECONDS)
 
 
 def start_reaper_for_dead_main(data_dir: Path) -> None:
-    """Start a reaper if the main process was killed but is still blocked on a disk.
+    """Start a reaper if the main process was killed but is still blocked on disk I/O.
 
-    Such a process keeps the data directory locked, so no other peer can start there and revert its faults.
+    Such a process keeps the data directory locked. A new main process therefore cannot start in that directory and
+    revert the faults that the killed one left active.
     """
     pid, start = read_pid_file(data_dir / "undo" / "main")
     if pid and not WatchedProcess(pid, start).alive():
@@ -101,17 +102,17 @@ class _ReaperConnection:
 
     async def read_responses(self) -> None:
         """Queue responses until the connection closes, and then raise `_ReaperLostError`."""
-        frames = FrameDecoder()
+        decoder = FrameDecoder()
         while True:
             try:
-                while (body := frames.next_frame()) is not None:
+                while (body := decoder.next_frame()) is not None:
                     await self._responses.put(decode(body))
                 data = await self._reader.read(4096)
             except (OSError, ValueError) as error:
                 raise _ReaperLostError(str(error)) from error
             if not data:
                 raise _ReaperLostError("the reaper has exited")
-            frames.feed(data)
+            decoder.feed(data)
 
     async def request(self, operation: str, **fields: Any) -> dict[str, Any]:
         """Send a request and return its response. Raises `_ReaperLostError` if none arrives."""
@@ -134,8 +135,8 @@ class _ReaperConnection:
 class ReaperSupervisor:
     """Keeps the reaper of a data directory running while `run` is active.
 
-    All methods must be called from the event loop's thread. `on_change` is called when a reaper becomes ready and when
-    it is lost.
+    All methods must be called from the event loop's thread. `on_change` is called when a reaper becomes ready, when it
+    is lost, and when it confirms a lease after a period without one.
     """
 
     def __init__(self, data_dir: Path, clock: Clock, *, on_change: Callable[[], None] = lambda: None) -> None:
@@ -168,7 +169,7 @@ class ReaperSupervisor:
 
     @property
     def lease_end(self) -> float:
-        """The end of the lease that the reaper has confirmed. Nothing is injected after it."""
+        """The end of the lease, as confirmed by the reaper. No fault is injected after this time."""
         return self._confirmed_lease_end if self.running else 0.0
 
     def on_renewed(self, end: float, epoch: int) -> None:
@@ -179,13 +180,13 @@ class ReaperSupervisor:
         """Do nothing when the lease expires, because the reaper acts on that by itself."""
 
     def send_lease(self, end: float) -> None:
-        """Send the end of the lease, in seconds of `Clock.boot()`, to the reaper without waiting."""
+        """Queue a new end of the lease for sending to the reaper. `end` is a timestamp from `Clock.boot()`."""
         if end > self._requested_lease_end:
             self._requested_lease_end = end
             self._lease_changed.set()
 
     async def stop(self) -> bool:
-        """Ask the reaper to exit because the peer is shutting down, and return whether it agreed.
+        """Ask the reaper to exit because raftchaos is shutting down, and return whether it agreed.
 
         The reaper refuses if a fault is still active. It then reverts that fault after the main process has exited.
         """
@@ -238,7 +239,8 @@ class ReaperSupervisor:
                 await self._forward_renewals(connection)
         except* _ReaperLostError:
             if self._connection is connection and not self._stopping.is_set():
-                await self._kill(self._pid)  # The reaper may be frozen, and is then useless.
+                # The reaper may be frozen, so kill it before a new one is started.
+                await self._kill(self._pid)
             raise
         finally:
             connection.close()
@@ -284,7 +286,10 @@ class ReaperSupervisor:
             return await asyncio.open_unix_connection(name)
 
     async def _retire_old_reaper(self, connection: _ReaperConnection, hello: dict[str, Any]) -> None:
-        """Make the reaper of an earlier main process exit. Always raises `_ReaperLostError` to start a new one."""
+        """Make the reaper of an earlier main process exit.
+
+        This method always raises `_ReaperLostError`, which makes `run` start a new reaper.
+        """
         response = await connection.request("retire")
         if not response.get("ok"):
             raise _ReaperLostError(str(response.get("error")))
@@ -296,7 +301,7 @@ class ReaperSupervisor:
         raise _ReaperLostError("the reaper of an earlier main process has exited")
 
     async def _kill(self, pid: int) -> None:
-        """Kill an unresponsive reaper. This is safe because reverting is idempotent."""
+        """Kill an unresponsive reaper. Interrupting a revert is safe, because the next reaper can repeat it."""
         is_reaper_pid = (pid, process_start_time(pid)) == read_pid_file(reaper_lock_path(self._data_dir))
         if is_reaper_pid and is_reaper_running(self._data_dir):
             with contextlib.suppress(ProcessLookupError):

@@ -1,9 +1,10 @@
-"""Determines the blast radius of a target: the pods that a fault affects, and whether it affects the node.
+"""Determines the blast radius of a target: the pods that a fault on it affects, and whether the node is affected.
 
-A fault can affect a pod through its processes, its container, its network, its address or its disk. Permissions are
-therefore checked against what a target actually affects on the machine, not against the selector that chose it. A
-target of an unknown kind counts as the entire node, which needs the most privileges, so a new fault type is restricted
-by default.
+A fault can affect a pod through the pod's processes, container, network, address or disk. Permissions are therefore
+checked against what the fault actually affects on the machine, not against the selector that chose the target.
+
+A target of an unknown kind is assumed to affect the selected pods or, if no pods are selected, the entire node.
+Affecting the entire node requires the most privileges, so a new fault type is restricted by default.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class TargetBlastRadius(NamedTuple):
     pod_uids: frozenset[str] = frozenset()
     """The UIDs of the pods that are known to be affected."""
     addresses: tuple[Network, ...] = ()
-    """Pods with these addresses are also affected, because the node forwards their traffic."""
+    """The IP networks whose pods are also affected, because the node forwards the traffic of those pods."""
     controller_path: str = ""
     """The API path of a workload controller, such as a Deployment, whose pods are affected on all nodes."""
 
@@ -63,6 +64,7 @@ def find_blast_radius(target: str, parameters: Parameters, node: NodeContext) ->
 
 
 def _selected_pods_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
+    """Return a radius of the pods that the experiment selects (`node.pods`), or the entire node if it selects none."""
     return TargetBlastRadius(pod_uids=frozenset(pod.uid for pod in node.pods)) if node.pods else _ENTIRE_NODE
 
 
@@ -91,23 +93,26 @@ def _unit_radius(name: str, parameters: Parameters, node: NodeContext) -> Target
 
 
 def _command_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Return the entire node, since a command can do anything. The selected processes' pods are listed too."""
+    """Return the entire node as the radius, because a command can do anything.
+
+    If the parameters also select processes, `pod_uids` lists the pods of those processes.
+    """
     selects_processes = isinstance(parameters, ProcessSelection) and parameters.has_selector
-    selected = _radius_of_pids(_selected_pids(parameters, node)) if selects_processes else TargetBlastRadius()
-    return _ENTIRE_NODE._replace(pod_uids=selected.pod_uids)
+    selection_radius = _radius_of_pids(_selected_pids(parameters, node)) if selects_processes else TargetBlastRadius()
+    return _ENTIRE_NODE._replace(pod_uids=selection_radius.pod_uids)
 
 
 def _cgroup_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
     """Return the radius of all processes in the cgroups of the selected processes."""
-    groups = {_cgroup_v2_path(pid) for pid in _selected_pids(parameters, node)}
+    cgroups = {_cgroup_v2_path(pid) for pid in _selected_pids(parameters, node)}
     return _radius_of_pids(
-        pid for pid in _all_pids() if any(systemd.is_in_cgroup(read_cgroup_file(pid), group) for group in groups)
+        pid for pid in _all_pids() if any(systemd.is_in_cgroup(read_cgroup_file(pid), cgroup) for cgroup in cgroups)
     )
 
 
 def _path_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    owners = pods.pods_owning_path(name)
-    return TargetBlastRadius(affects_node=not node.pods, pod_uids=owners | {pod.uid for pod in node.pods})
+    owner_uids = pods.pods_owning_path(name)
+    return TargetBlastRadius(affects_node=not node.pods, pod_uids=owner_uids | {pod.uid for pod in node.pods})
 
 
 def _network_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
@@ -118,8 +123,10 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
     """Return the radius of a fault on the traffic of a network namespace.
 
     A fault in a pod's namespace affects all processes in that namespace. The node's namespace also forwards the traffic
-    of pods, so a fault there affects the pods that the parameters identify by address or listening port. A veth
-    interface, which connects the node to a pod, is refused.
+    of pods, so a fault there affects the pods that the parameters identify by address or listening port.
+
+    Raises:
+        Refused: If `interface` is a veth interface, which connects the node to a pod.
     """
     if node.pods:
         return _selected_pods_radius(name, parameters, node)
@@ -132,7 +139,7 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
             f"the interface {interface} leads into a pod or a container",
             hint="choose the pod itself, with targetPods, or select its network with `namespace`",
         )
-    # A plug-in may declare these parameters without deriving from the classes of the built-in faults.
+    # Use `getattr`, because a plug-in may declare these parameters without subclassing a built-in parameter class.
     remote_hosts = getattr(parameters, "hosts", None) or getattr(parameters, "servers", None)
     local_ports = getattr(parameters, "local_ports", None)
     networks, host_names = host_resolver.split_hosts(remote_hosts or ())
@@ -146,7 +153,10 @@ def _traffic_radius(name: str, parameters: Parameters, node: NodeContext, interf
 
 
 def _interface_radius(name: str, parameters: Parameters, node: NodeContext) -> TargetBlastRadius:
-    """Return the radius of an interface. Its name comes from the target, as it is optional in the parameters."""
+    """Return the radius of a network interface.
+
+    The interface's name is taken from the target, because the parameters may omit it.
+    """
     return _traffic_radius(name, parameters, node, name.rpartition(",")[2])
 
 
@@ -167,12 +177,13 @@ _FINDER_BY_TARGET_KIND: Final[Mapping[str, RadiusFinder]] = {
 
 
 def _radius_of_pids(pids: Iterable[int]) -> TargetBlastRadius:
-    """Return the radius of some processes and their descendants, which may die with them.
+    """Return the radius of some processes and their descendants.
 
-    Descendants matter because the container runtime is in no pod, but the containers of pods are its children.
+    Descendants are included because they may die with their ancestor. For example, the container runtime belongs to no
+    pod, but the containers of pods are its children.
     """
-    # A process without cgroups has exited. The UID is None for a process that is in no pod.
-    uids = {pods.parse_pod_uid(groups) for pid in with_descendants(pids) if (groups := read_cgroup_file(pid))}
+    # Processes without a cgroup file have exited and are skipped. The UID is None for a process outside any pod.
+    uids = {pods.parse_pod_uid(cgroup_text) for pid in with_descendants(pids) if (cgroup_text := read_cgroup_file(pid))}
     return TargetBlastRadius(affects_node=None in uids, pod_uids=frozenset(filter(None, uids)))
 
 
@@ -192,7 +203,7 @@ def _cgroup_v2_path(pid: int) -> str:
 
 
 def _netns_inodes(pids: Iterable[int]) -> set[int]:
-    """Return the inodes of the network namespaces of those processes that can be inspected."""
+    """Return the inodes of the processes' network namespaces, skipping processes that cannot be inspected."""
     inodes = set()
     for pid in pids:
         try:

@@ -1,8 +1,10 @@
-"""The requirements that faults have of a machine, with a check and a remedy for each.
+"""The features and permissions that faults require of a machine, with a check and a remedy for each.
 
 A check returns a description of what is missing, or None. A check attempts the real operation whenever it can do so
 without side effects, because an installed package proves nothing about the kernel or the permissions. Results are
 cached for the life of the process.
+
+In messages, the *peer* is the raftchaos daemon.
 """
 
 from __future__ import annotations
@@ -29,16 +31,17 @@ class Requirement:
 
     name: str
     meaning: str
+    """A short description of the requirement for users."""
     remedy: str
     """The action by which an administrator meets the requirement."""
     check: Callable[[], str | None]
     """Returns a description of what is missing, or None if this machine meets the requirement."""
     also_needed_for: str = ""
-    """The features that depend on the requirement, apart from the faults that declare it."""
+    """Optional features that also need this requirement, beyond the faults that always need it. Shown to users."""
 
 
 def unsupported_reason(names: Sequence[str]) -> str | None:
-    """Describe the named requirements that are not met, with their remedies, or return None.
+    """Describe the named requirements that are not met, with their remedies. Return None if all are met.
 
     Raises:
         KeyError: If a name is not in `REQUIREMENTS`.
@@ -54,7 +57,7 @@ def check_requirement(name: str) -> str | None:
 
 
 def has_capability(name: str) -> bool:
-    """Return whether this process currently has an effective capability. See capabilities(7)."""
+    """Return whether a Linux capability is in this process's effective set. See capabilities(7)."""
     for line in Path("/proc/self/status").read_text().splitlines():
         if line.startswith("CapEff:"):
             effective_mask = int(line.split()[1], 16)
@@ -63,7 +66,7 @@ def has_capability(name: str) -> bool:
 
 
 def try_command(*command: str) -> str | None:
-    """Run a command, and return None if it succeeds, or else a message with its last line of output."""
+    """Run a command. Return None if it succeeds, or else an error message with the command's last line of output."""
     try:
         completed = spawn.run(command, timeout=CHECK_TIMEOUT_SECONDS)
     except FileNotFoundError:
@@ -90,7 +93,8 @@ def _program_check(*names: str) -> Callable[[], str | None]:
 
 
 def _check_nftables() -> str | None:
-    if not has_capability("CAP_NET_ADMIN"):  # The requirement `netAdmin` reports the missing capability.
+    # `nft --check` needs CAP_NET_ADMIN. If that is missing, the separate requirement `netAdmin` reports it.
+    if not has_capability("CAP_NET_ADMIN"):
         return _program_check("nft")()
     return try_command("nft", "--check", "add", "table", "inet", "raftchaos")
 
@@ -98,8 +102,8 @@ def _check_nftables() -> str | None:
 def _try_in_new_netns(*command: str) -> str | None:
     """Try a command in a new network namespace, so that it does not affect the host.
 
-    Without the permission to create one, this only checks that the program is installed. Other problems then appear at
-    injection.
+    If this process lacks the permission to create a namespace, the function only checks that the program is installed.
+    Any other problem is then detected only when a fault is injected.
     """
     if not (has_capability("CAP_SYS_ADMIN") and has_capability("CAP_NET_ADMIN")):
         return _program_check(command[0])()
@@ -107,9 +111,9 @@ def _try_in_new_netns(*command: str) -> str | None:
 
 
 def _check_netem() -> str | None:
-    missing = _check_traffic_control()
-    if missing:
-        return missing
+    problem = _check_traffic_control()
+    if problem:
+        return problem
     failure = _try_in_new_netns("tc", "qdisc", "add", "dev", "lo", "root", "netem", "delay", "1ms")
     return "this kernel cannot delay packets; use the proxy" if failure else None
 
@@ -125,9 +129,9 @@ def _check_cgroup2() -> str | None:
 
 
 def _check_io_controller() -> str | None:
-    missing = _check_cgroup2()
-    if missing:
-        return missing
+    problem = _check_cgroup2()
+    if problem:
+        return problem
     controllers = Path("/sys/fs/cgroup/cgroup.controllers").read_text().split()
     return None if "io" in controllers else "the io controller of cgroup v2 is not available"
 
@@ -145,7 +149,8 @@ def _check_kubernetes() -> str | None:
 def faketime_library(directories: Sequence[str] = ("/usr/lib", "/usr/lib64", "/usr/local/lib")) -> str | None:
     """Return the path of libfaketime, or None. To keep this fast, only the usual directories are searched."""
     for directory in directories:
-        for subdirectory in ("faketime", "*/faketime"):  # Debian inserts the name of the architecture.
+        # Debian adds a directory level, such as x86_64-linux-gnu.
+        for subdirectory in ("faketime", "*/faketime"):
             for library in Path(directory).glob(f"{subdirectory}/libfaketime.so.1"):
                 return str(library)
     return None

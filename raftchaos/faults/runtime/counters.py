@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 
 def touched_count(effect: Mapping[str, int]) -> int:
-    """Return the counter `touched`. If it is missing, use the largest counter that is not a size or a time."""
+    """Return the counter `touched`. If it is missing, return the largest counter that is not a size or a duration."""
     if "touched" in effect:
         return effect["touched"]
     return max((count for name, count in effect.items() if not name.endswith(("bytes", "_ms"))), default=0)
@@ -26,21 +26,27 @@ def add(total: dict[str, int], effect: Mapping[str, int]) -> None:
 def sum_per_fault(
     first: Sequence[Mapping[str, int]], second: Sequence[Mapping[str, int]]
 ) -> tuple[dict[str, int], ...]:
-    """Sum the counters of the same faults over two periods that do not overlap."""
-    total: list[dict[str, int]] = [{} for _ in range(max(len(first), len(second)))]
+    """Add two sequences of effects element by element.
+
+    Each sequence has one effect per fault, in the same order. The two must cover periods that do not overlap.
+    """
+    totals: list[dict[str, int]] = [{} for _ in range(max(len(first), len(second)))]
     for effects in (first, second):
         for index, effect in enumerate(effects):
-            add(total[index], effect)
-    return tuple(total)
+            add(totals[index], effect)
+    return tuple(totals)
 
 
 def max_per_fault(
     first_snapshot: tuple[dict[str, int], ...], second_snapshot: tuple[dict[str, int], ...]
 ) -> tuple[dict[str, int], ...]:
-    """Merge two snapshots of the same faults' counters. Counters only grow, so the larger value is newer."""
-    size = max(len(first_snapshot), len(second_snapshot))
+    """Merge two snapshots, each of which has one effect per fault, by taking the maximum of each counter.
+
+    Counters only grow, so the larger value is the more recent one.
+    """
+    fault_count = max(len(first_snapshot), len(second_snapshot))
     merged: list[dict[str, int]] = []
-    for index in range(size):
+    for index in range(fault_count):
         first = first_snapshot[index] if index < len(first_snapshot) else {}
         second = second_snapshot[index] if index < len(second_snapshot) else {}
         merged.append({name: max(first.get(name, 0), second.get(name, 0)) for name in sorted({*first, *second})})

@@ -29,6 +29,7 @@ ObservedInjections = list[tuple[str, str]] | None
 """The key and target of each active injection of a fault type, or None if they are unknown."""
 
 UNKNOWN_TYPE: Final = "?"
+"""The fault type that is reported for an open record if its faults are neither known nor observed."""
 
 
 async def take_inventory(
@@ -41,28 +42,32 @@ async def take_inventory(
     """Return every fault that is active or should be, sorted by run, type and target.
 
     Args:
+        faults: The implementation of each fault type, by the type's name.
         injections_by_run: The injections that the current process has started.
         records: The open records of the undo journal.
-        effects: Whether to include the effect counters.
+        effects: Whether to include each injection's *effect*, the counters that record what it did.
         types: The fault types to read back, or None for all.
     """
-    names = sorted(faults if types is None else types & faults.keys())
-    observations = await asyncio.gather(*(_observe(faults[name]) for name in names))
-    observed = dict(zip(names, observations, strict=True))
-    unclaimed = {(name, key, target) for name, active in observed.items() for key, target in active or ()}
+    fault_types = sorted(faults if types is None else types & faults.keys())
+    observations = await asyncio.gather(*(_observe(faults[fault_type]) for fault_type in fault_types))
+    observed_by_type = dict(zip(fault_types, observations, strict=True))
+    unclaimed = {
+        (fault_type, key, target) for fault_type, active in observed_by_type.items() for key, target in active or ()
+    }
     records = list(records)
     injections_to_count = (
         [injection for record in records for injection in injections_by_run.get(record.run, ())] if effects else []
     )
     current_effects = await asyncio.gather(*map(_current_effect, injections_to_count))
     effect_by_id = dict(zip(map(id, injections_to_count), current_effects, strict=True))
+    # The fourth argument of each `ObservedFault` below says whether the undo journal lists the fault.
     inventory: list[ObservedFault] = []
     for record in records:
         injections = injections_by_run.get(record.run, ())
         for injection in injections:
             identity = (injection.fault.type, injection.key, injection.target)
             status = _drift_status(
-                injection, identity in unclaimed, is_readable=observed.get(injection.fault.type) is not None
+                injection, identity in unclaimed, is_readable=observed_by_type.get(injection.fault.type) is not None
             )
             unclaimed.discard(identity)
             inventory.append(
@@ -78,7 +83,8 @@ async def take_inventory(
         if not injections:
             inventory += _claim_for_foreign_record(record, unclaimed)
     inventory += [
-        ObservedFault(run_of_key(key), name, target, False, ObservedFault.LEFT_OVER) for name, key, target in unclaimed
+        ObservedFault(run_of_key(key), fault_type, target, False, ObservedFault.LEFT_OVER)
+        for fault_type, key, target in unclaimed
     ]
     return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
 
@@ -89,16 +95,26 @@ def run_of_key(key: str) -> str:
 
 
 def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:
-    """Claim the observed faults of a record that the current process did not write, removing them from `unclaimed`."""
-    claimed = sorted((name, key, target) for name, key, target in unclaimed if run_of_key(key) == record.run)
+    """Claim the observed faults of a record that another process wrote, and return their inventory entries.
+
+    The claimed faults are removed from `unclaimed`. If there are none, the result is one entry with the status
+    `MISSING`.
+    """
+    claimed = sorted(
+        (fault_type, key, target) for fault_type, key, target in unclaimed if run_of_key(key) == record.run
+    )
     unclaimed.difference_update(claimed)
     if not claimed:
         return [ObservedFault(record.run, UNKNOWN_TYPE, "", True, ObservedFault.MISSING)]
-    return [ObservedFault(record.run, name, target, True, "") for name, _, target in claimed]
+    return [ObservedFault(record.run, fault_type, target, True, "") for fault_type, _, target in claimed]
 
 
 def _drift_status(injection: Injection, is_observed: bool, *, is_readable: bool) -> str:
-    """Compare the expected state of an injection with the observed one. "" means that it is active as expected."""
+    """Compare the expected state of an injection with the observed one, and return its status.
+
+    The status is "" if the injection is active as expected, and `DORMANT` if it is inactive as expected, as a periodic
+    fault is between its active periods.
+    """
     if not is_readable:
         return ObservedFault.UNREADABLE
     if injection.maybe_active == is_observed:

@@ -1,4 +1,7 @@
-"""Keeps a bug in a fault from crashing the peer, by turning unexpected exceptions into ordinary errors."""
+"""Keeps a bug in a fault's implementation from crashing raftchaos.
+
+Unexpected exceptions are converted to `RaftchaosError`, which callers already handle.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,10 @@ log = logging.getLogger(__name__)
 
 @contextlib.contextmanager
 def wrap_unexpected_errors(error_type: type[RaftchaosError], fault: str) -> Iterator[None]:
-    """Log any exception other than a `RaftchaosError`, and raise it again as `error_type`."""
+    """Log any exception other than a `RaftchaosError`, and raise it again as `error_type`.
+
+    `fault` is the name of the fault type, for use in messages.
+    """
     try:
         yield
     except RaftchaosError:
@@ -33,9 +39,13 @@ def wrap_unexpected_errors(error_type: type[RaftchaosError], fault: str) -> Iter
 def build_supported_faults(
     names: Iterable[str], make: Callable[[str], Fault]
 ) -> tuple[dict[str, Fault], dict[str, str]]:
-    """Return the faults that this machine can inject, and the reason for each type that it cannot.
+    """Create a fault for each type in `names` by calling `make`, and check whether this machine supports it.
 
-    A fault is also unsupported if creating it or calling its `unsupported_reason` raises an exception.
+    A type is unsupported if its `unsupported_reason` method returns a reason, or if that method or `make` raises an
+    exception.
+
+    Returns:
+        Two dictionaries keyed by type: the supported faults, and the reasons why the other types are unsupported.
     """
     faults: dict[str, Fault] = {}
     unsupported: dict[str, str] = {}

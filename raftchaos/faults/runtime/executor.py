@@ -1,18 +1,21 @@
 """Injects and reverts the runs of this node, using the undo journal as a write-ahead log.
 
-A *run* is one step of a task on this node, and an *injection* is one of its faults on one target. The *lease* is the
-time until which the node may keep faults active. The *undo journal* is the file that records how to revert each run.
+A *run* is one step of an experiment on this node, and an *injection* is one of its faults on one target. The *lease* is
+the time until which the node may keep faults active. The *undo journal* is the file that records how to revert each
+run. A run's record is *open* until the run has been reverted, and is then marked *done*.
 
-A run starts in an order that guarantees that it can always be reverted: take the journal's lock, check the lease, sync
-the undo record to disk, inject, unlock. Any process that finds an open record may revert it. A record that is marked
-done is never reverted again.
+To guarantee that a run can always be reverted, it is started in this order: take the journal's lock, check the lease,
+sync the undo record to disk, inject, unlock. Any process that finds an open record may revert it. A record that is
+marked done is never reverted again.
 
 Other terms:
 
 - The *reaper* is the watchdog process that reverts faults when the main process cannot.
 - The *agent* is this module's caller. It starts and ends runs as the cluster decides.
-- A *beat* is one active period of a *pulse*, a fault that is switched on and off.
-- The journal's *epoch* increases whenever another process reverts its records.
+- A *pulse* is a fault that is switched on and off repeatedly, and a *beat* is one of its active periods.
+- A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
+- A run's *effects* are counters that record what each of its faults did.
+- The journal's *epoch* is a number that increases whenever another process reverts the journal's records.
 - The callback `permit` returns the end of the lease, or raises `Refused` if the run may not inject now.
 """
 
@@ -81,9 +84,9 @@ class ReaperState(Protocol):
 
 
 class FaultExecutor:
-    """The implementation of `raftchaos.core.ports.components.RunExecutor`.
+    """Injects, monitors and reverts runs. This implements `raftchaos.core.ports.components.RunExecutor`.
 
-    Raises `DataCorrupt` if the undo journal is damaged.
+    The constructor raises `DataCorrupt` if the undo journal is damaged.
     """
 
     def __init__(
@@ -100,7 +103,7 @@ class FaultExecutor:
 
         Args:
             proxies: Returns the current names of the node's proxies.
-            faults: Replaces the faults of the catalog, by type.
+            faults: The fault implementations to use instead of the built-in ones, keyed by fault type.
         """
         self._node = node
         self._clock = clock
@@ -116,6 +119,7 @@ class FaultExecutor:
         self.unsupported = unsupported
         """The fault types that this machine cannot inject, each with the reason."""
         self._journal = AsyncUndoJournal(host.data_dir, clock)
+        # Subprocesses that inject a fault inherit this descriptor, so the journal stays locked until they exit.
         host.inherited_fds[:] = [self._journal.lock_fd]
         self._leftover_runs = self._journal.leftover_runs
         self._resolver = TargetResolver(node, host.proxy, proxies, build_authorizer(host.kubernetes_node))
@@ -142,7 +146,7 @@ class FaultExecutor:
 
     @property
     def has_reverted_leftovers(self) -> bool:
-        """Whether the reaper is running and has reverted all faults from before the peer's last restart."""
+        """Whether the reaper is running and has reverted all faults from before the main process last started."""
         if self._leftover_runs and self._reaper.running:
             self._leftover_runs &= self.unfinished_runs()
         return self._reaper.running and not self._leftover_runs
@@ -172,11 +176,11 @@ class FaultExecutor:
         return decoded
 
     def injections(self, run: str) -> tuple[tuple[str, str], ...]:
-        """Return the fault type and target of each injection of a started run, until `forget` is called for the run."""
+        """Return the fault type and target of each injection of a run, or () if the run is not started or forgotten."""
         return tuple((injection.fault.type, injection.target) for injection in self._injections.get(run, ()))
 
     def describe_ineffective_faults(self, run: str) -> str | None:
-        """Describe a fault of a reverted run that had no effect, or return None if all had one."""
+        """Describe the first fault of a reverted run that had no effect or missed some traffic, or return None."""
         return describe_missing_effect(self._injections.get(run, ()), self._effects.get(run, ()))
 
     def reverted_runs(self) -> dict[str, Effects]:
@@ -184,7 +188,10 @@ class FaultExecutor:
         return self._journal.contents.reverted
 
     def one_shot_outcomes(self) -> dict[str, bool]:
-        """Map one-shot runs to True if they ran, or to False if the peer died before it recorded the outcome."""
+        """Return the outcome of each one-shot run.
+
+        The value is True if the fault was injected, and False if the main process died before it recorded the outcome.
+        """
         return self._journal.contents.one_shot_confirmed
 
     def early_end_reasons(self) -> Mapping[str, str]:
@@ -198,7 +205,7 @@ class FaultExecutor:
     # ---- background tasks
 
     async def run(self) -> None:
-        """Renew deadlines, drive pulses and monitor active faults, until canceled."""
+        """Forward lease renewals to faults, drive pulses and monitor active faults, until canceled."""
         async with asyncio.TaskGroup() as group:
             self._task_group = group
             group.create_task(self._watch_faults())
@@ -217,10 +224,11 @@ class FaultExecutor:
         """Do nothing when the lease expires, because the agent then reverts all runs."""
 
     async def _renew(self) -> None:
-        """Send the new end of the lease to the faults whose deadline is enforced outside the main process.
+        """Send the new end of the lease to the faults that the kernel or a child process ends when the lease expires.
 
-        This does not take the undo journal's lock, which may be held for longer than a lease lasts. That is safe
-        because a renewal never revives a fault that has expired or was reverted.
+        These faults have `holds_deadline` set. This method does not take the undo journal's lock, because the lease
+        could expire while it waits for the lock. Skipping the lock is safe because a renewal never revives a fault that
+        has expired or was reverted.
         """
         active_faults = {
             injection.fault.type: injection.fault
@@ -269,6 +277,7 @@ class FaultExecutor:
         """Write the undo record of a run and inject its faults. See `RunExecutor.start`."""
         epoch = self._journal.epoch
         injections = await self._plan_injections(run, step, targets, seed)
+        # With `step.retarget`, the run moves on to the replacement when a targeted process or pod exits.
         tracked_targets = (
             await run_blocking(track_targets, run, step, injections, step.pods_on(self._node))
             if step.retarget
@@ -302,9 +311,10 @@ class FaultExecutor:
         self._start_run_tasks(run, injections, permit)
 
     async def record_unmanaged(self, run: str, injections: tuple[Injection, ...], holder: str) -> None:
-        """Write an undo record that is valid while the process `holder` lives, regardless of the node's lease.
+        """Write an undo record for faults that belong to no experiment.
 
-        The caller injects the faults itself, and ends them with `revert`.
+        The record is exempt from the node's lease for as long as the process that `holder` identifies (by PID and start
+        time) is alive. The caller injects the faults itself, and ends them with `revert`.
         """
         async with self._journal.exclusive_writer():
             # Register the injections before writing, because a failed write may still have stored the record.
@@ -315,12 +325,14 @@ class FaultExecutor:
     async def _plan_injections(
         self, run: str, step: ResolvedStep, targets: tuple[str, ...], seed: int
     ) -> tuple[Injection, ...]:
+        """Resolve the step's targets again, and create injections for those in `targets`, which the leader chose."""
         try:
             faults = self._decode(step)
             current_targets = await self._resolver.resolve(step, faults, report_targets)
-        except Refused as error:  # To the caller, `Refused` would mean "retry later".
+        # Change the error's type, because the agent would take `Refused` to mean "retry later".
+        except Refused as error:
             raise InjectionFailed(str(error)) from error
-        except ApiServerFailed as error:  # This failure is temporary, so the run may be retried.
+        except ApiServerFailed as error:  # The Kubernetes API server may recover, so let the agent retry.
             raise Refused(str(error)) from error
         injections = [
             self._create_injection(run, step, index, faults[index], target, seed)
@@ -346,8 +358,9 @@ class FaultExecutor:
         )
         injection.permission_check = partial(self._resolver.check, step)
         if not injection.fault.pulses_itself:
-            common = step.faults[index].common
-            injection.beats = beats(common.pulse or common.every, injection.seed)
+            # `pulse` switches a fault on and off, and `every` repeats a one-shot fault.
+            common_parameters = step.faults[index].common
+            injection.beats = beats(common_parameters.pulse or common_parameters.every, injection.seed)
         if injection.beats is not None:
             injection.first_beat = next(injection.beats)
         return injection
@@ -399,7 +412,7 @@ class FaultExecutor:
             due_at += beat.delay
 
     async def _inject_beat(self, run: str, injection: Injection, permit: Callable[[], float]) -> str | None:
-        """Inject the next beat under the lock and the lease, or skip it if that is not currently permitted.
+        """Inject the next beat while holding the journal's lock, or skip the beat if injecting is not permitted now.
 
         Returns a description of the failure, or None.
         """
@@ -418,7 +431,10 @@ class FaultExecutor:
             return None
 
     async def _sleep_until(self, due_at: float) -> None:
-        """Sleep until `due_at` on the boot clock, in short steps because timers stop during a system suspend."""
+        """Sleep until `Clock.boot()` reaches `due_at`.
+
+        This sleeps in short intervals, because asyncio's timers stop during a system suspend while that clock does not.
+        """
         while (remaining := due_at - self._clock.boot()) > 0:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(min(remaining, _CLOCK_POLL_SECONDS))
 
@@ -456,16 +472,17 @@ class FaultExecutor:
             recorded = await self._journal.mark_done(run, self._effects[run])
         except RaftchaosError as error:
             return f"the revert could not be recorded: {error}"
-        # The reaper may have reverted the run first.
+        # The reaper may have reverted the run first and recorded its own counters, so merge them in.
         self._effects[run] = counters.max_per_fault(self._effects[run], recorded)
         return None
 
     async def forget(self, run: str) -> None:
-        """Discard the state of a run whose end the cluster has recorded."""
+        """Discard the state of a run. This is called after the cluster has recorded that the run has ended."""
         self._effects.pop(run, None)
         self._early_ends.pop(run, None)
         for injection in self._injections.pop(run, ()):
-            # If the process that held the state has exited, there is nothing left to discard.
+            # This fails if the child process that held the fault's state has exited, but then nothing is left to
+            # discard.
             with contextlib.suppress(RaftchaosError), wrap_unexpected_errors(Refused, injection.fault.type):
                 await injection.fault.forget(injection.key, injection.target)
         self._forgotten_runs.add(run)
@@ -481,7 +498,7 @@ class FaultExecutor:
     # ---- helpers
 
     def fault(self, name: str) -> Fault:
-        """Return the fault of a type. Raises `NotFound` with the reason if this node cannot inject it."""
+        """Return the implementation of a fault type. Raises `NotFound` if this node cannot inject it."""
         fault = self._faults.get(name)
         if fault is None:
             reason = self.unsupported.get(name) or f"supported faults: {', '.join(self.types)}"

@@ -1,11 +1,14 @@
 """Injections, and functions that inject or revert several of them concurrently.
 
-A *run* is one step of a task on one node, and an *injection* is one fault of a run on one target. The *effect* of an
-injection is a set of counters that record what it did. The counter `touched` says how many things it affected. A *beat*
-is one active period of a fault that is switched on and off.
+A *run* is one step of an experiment on one node, and an *injection* is one fault of a run on one target. The *effect*
+of an injection is a set of counters that record what it did. The counter `touched` says how many things, such as
+packets or processes, the injection affected.
 
-`lease_end` is the time at which faults must end unless the cluster extends it. An *undo step* is plain data that tells
-another process how to revert an injection.
+A *beat* is one active period of a fault that is switched on and off. A *one-shot* fault, such as killing a process,
+happens once and cannot be reverted. An *undo step* is a dictionary that tells another process how to revert an
+injection. It is unrelated to the steps of an experiment.
+
+`lease_end` is the time at which faults must end, unless the cluster grants more time.
 """
 
 from __future__ import annotations
@@ -46,10 +49,10 @@ class Injection:
     """The identifier of this fault within its run: `<run>#<index>`."""
     seed: int
     beats: Iterator[Beat] | None = None
-    """The schedule by which the executor toggles the fault. None if it stays active or toggles itself."""
+    """The schedule for switching the fault on and off. None if the fault stays active or does its own switching."""
     first_beat: Beat = IMMEDIATE_BEAT
     maybe_active: bool = False
-    """Whether the fault may be active. For a one-shot fault: it ran, and its counters were not yet read."""
+    """Whether the fault may be active. For a one-shot fault, this is true until `revert` collects its counters."""
     confirmed_active: bool = False
     """Whether the injection has succeeded and no revert has begun."""
     past_effect: dict[str, int] = field(default_factory=lambda: {"touched": 0})
@@ -92,7 +95,11 @@ def report_targets(fault: Fault, parameters: Parameters, targets: tuple[str, ...
 
 
 def report_dry_run(fault: Fault, parameters: Parameters, targets: tuple[str, ...]) -> tuple[str, ...]:
-    """Describe what a fault would do to its targets, if there is anything to add. Raises `RaftchaosError`."""
+    """Describe what a fault would do to its targets. The result is empty if the fault provides no description.
+
+    Raises:
+        RaftchaosError: If the fault's dry run fails.
+    """
     phrases = [fault.dry_run(parameters, target) for target in targets]
     description = join_names(list(filter(None, phrases)))
     return (f"{fault.type} {description}",) if description else ()
@@ -104,18 +111,22 @@ def run_kind(injections: Sequence[Injection]) -> str:
 
 
 def build_undo_plan(injections: Sequence[Injection]) -> list[UndoStep]:
-    """Return the undo steps of all injections, in the order of injection."""
+    """Return the undo steps of all injections, in the order of injection.
+
+    The field `use` of each undo step is the position of its injection in `injections`.
+    """
     steps: list[UndoStep] = []
-    for number, injection in enumerate(injections):
+    for position, injection in enumerate(injections):
         with wrap_unexpected_errors(InjectionFailed, injection.fault.type):
             steps += [
-                {**_complete_undo_step(step, injection), "use": number}
-                for step in injection.fault.undo_steps(injection.key, injection.target)
+                {**_complete_undo_step(undo_step, injection), "use": position}
+                for undo_step in injection.fault.undo_steps(injection.key, injection.target)
             ]
     return steps
 
 
 def _complete_undo_step(step: UndoStep, injection: Injection) -> UndoStep:
+    """Return a copy of an undo step with the fault's index added, and with its `parameters` field set if it has one."""
     completed = {**step, "fault": injection.index}
     if "parameters" in step:
         completed["parameters"] = undo_parameters(injection.parameters)
@@ -136,7 +147,9 @@ def total_effects(injections: Sequence[Injection]) -> Effects:
 
 
 def describe_missing_effect(injections: Sequence[Injection], step_effects: Effects) -> str | None:
-    """Describe the first fault that had no effect or missed some traffic, or return None.
+    """Describe the first fault that had no effect or failed to intercept some of its traffic.
+
+    Returns None if there is no such fault.
 
     Args:
         step_effects: The counters of each fault of the step.
@@ -156,13 +169,13 @@ async def inject_all(
     does not wait for a fault that hangs.
     """
     all_injected = asyncio.gather(*(injection.inject(lease_end) for injection in injections), return_exceptions=True)
-    refusal = asyncio.ensure_future(_wait_until_forbidden(permit))
-    futures: list[asyncio.Future[Any]] = [all_injected, refusal]
+    refusal_task = asyncio.ensure_future(_wait_until_forbidden(permit))
+    futures: list[asyncio.Future[Any]] = [all_injected, refusal_task]
     try:
         await asyncio.wait(futures, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
         if all_injected.done():
             return describe_failures(injections, all_injected.result())
-        return refusal.result() if refusal.done() else f"the faults were not active within {timeout:.1f} s"
+        return refusal_task.result() if refusal_task.done() else f"the faults were not active within {timeout:.1f} s"
     finally:
         for future in futures:
             future.cancel()
@@ -203,6 +216,6 @@ async def _wait_until_forbidden(permit: Callable[[], float]) -> str:
 
 
 def fault_seed(seed: int, step: str, index: int) -> int:
-    """Derive the seed of one fault of a step. It is the same on all nodes and in all attempts."""
+    """Derive the random seed of one fault of a step. It is the same on all nodes and when the step is retried."""
     digest = hashlib.sha256(f"{seed}/{step}/{index}".encode()).digest()
     return int.from_bytes(digest[:8], "big") & MAX_SEED

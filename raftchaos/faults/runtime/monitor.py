@@ -1,12 +1,14 @@
-"""Monitors active runs for the events that end them before their duration is over.
+"""Monitors active runs for events that end a run early.
+
+A *run* is one step of an experiment on one node, and an *injection* is one of its faults on one target. A *one-shot*
+fault, such as killing a process, happens once and cannot be reverted.
+
+There are three such events:
 
 - A fault ends without being reverted, for example because its load-generating process is killed or its firewall rules
   are deleted. The run then fails (`find_ended_faults`).
 - A target exits and is replaced. The run ends, and is started again on the new target (`ReplacementMonitor`).
-- The targets that a one-shot fault terminated are serving again, which completes its run (`wait_for_recovery`).
-
-A *run* is one step of a task on one node, and an *injection* is one of its faults on one target. A *one-shot* fault,
-such as killing a process, happens once and cannot be reverted.
+- The targets that a one-shot fault terminated are serving again, which completes the run (`wait_for_recovery`).
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ log = logging.getLogger(__name__)
 
 _PROCESS_TARGET_PREFIX: Final = "process:"
 _SURVIVAL_SECONDS: Final = 3.0
-"""A target that serves for this long has survived the fault. Before that, it may just be finishing its work."""
+"""How long a target must keep serving to count as having survived. Until then, it may still be shutting down."""
 _MIN_POLL_SECONDS = 0.1
 _MAX_POLL_SECONDS = 1.0
 _POLL_FRACTION = 0.1
@@ -42,7 +44,10 @@ _POLL_FRACTION = 0.1
 
 
 async def find_ended_faults(injections_by_run: Mapping[str, Sequence[Injection]]) -> dict[str, str]:
-    """Return the runs in which a fault ended by itself, each with the reason. Unresponsive faults are skipped."""
+    """Return the runs in which a fault ended by itself, each with the reason.
+
+    A fault is skipped if querying its state fails or times out.
+    """
     active = [
         (run, injection)
         for run, injections in injections_by_run.items()
@@ -83,23 +88,24 @@ class TrackedTargets(NamedTuple):
     pods: Sequence[Pod]
     """The targeted pods."""
     processes: Sequence[ProcessStatus | None]
-    """The processes whose exit means that a target has ended. None stands for one that has already exited."""
+    """The processes whose exit means that a target has ended. An entry is None if its process had already exited."""
 
     def any_exited(self) -> bool:
         """Return whether any target has exited."""
         return any(tracked is None or not tracked.is_still_running() for tracked in self.processes)
 
     def any_pod_left_node(self) -> bool:
-        """Return whether a pod has left this node, in which case the leader chooses its replacement."""
+        """Return whether a pod has left this node. If so, the cluster's leader chooses a replacement pod."""
         return any(not pods.runs_on_this_node(pod) for pod in self.pods)
 
 
 def track_targets(
     run: str, step: ResolvedStep, injections: Sequence[Injection], target_pods: Sequence[Pod]
 ) -> TrackedTargets | None:
-    """Return the targets to track during a run, or None if the run does not move to replacements.
+    """Return the targets to track during a run, or None if the run must not move to replacement targets.
 
-    A fault that terminates its targets on purpose never moves.
+    A run moves only if `step.retarget` is set, none of its faults terminates targets on purpose, and it has not yet
+    reached the limit on the number of moves.
     """
     if (
         not step.retarget
@@ -131,7 +137,7 @@ class ReplacementMonitor:
 
         Args:
             resolve: Returns the current targets of a step.
-            end_run: Receives a run that has ended on this node, and the reason.
+            end_run: Called with a run's ID and a reason when the run must end on this node.
         """
         self._resolve = resolve
         self._end_run = end_run
@@ -141,15 +147,15 @@ class ReplacementMonitor:
         """Poll for replaced targets while `has_injections` is set, until canceled. A poll may be slow."""
         while await has_injections.wait():
             await asyncio.sleep(limits.FAULT_MONITOR_INTERVAL)
-            for run, targets in list(self.runs.items()):
-                # A revert may have begun during the check.
-                if await self._was_replaced(targets) and run in self.runs:
+            for run, tracked in list(self.runs.items()):
+                # Test `self.runs` again, because the run may have been reverted during the `await`.
+                if await self._was_replaced(tracked) and run in self.runs:
                     self._end_run(run, run_reasons.TARGET_REPLACED)
 
     async def awaits_replacement_pod(self, run: str) -> bool:
         """Return whether a run's pod has exited, in which case the run moves to its replacement instead of failing."""
-        targets = self.runs.get(run)
-        return targets is not None and bool(targets.pods) and await run_blocking(targets.any_exited)
+        tracked = self.runs.get(run)
+        return tracked is not None and bool(tracked.pods) and await run_blocking(tracked.any_exited)
 
     async def _was_replaced(self, tracked: TrackedTargets) -> bool:
         """Return whether a target has exited and the run should move to its replacement."""
@@ -167,9 +173,11 @@ class ReplacementMonitor:
 async def wait_for_recovery(injections: Sequence[Injection], clock: Clock) -> None:
     """Wait until all targets of the injections, or their replacements, are serving as before.
 
-    The counter `away_ms` of each fault records how long its slowest target has been down.
+    For each fault, the counter `away_ms` in `Injection.past_effect` is set to the longest downtime among its targets,
+    in milliseconds.
     """
     started_at = clock.boot()
+    # One injection per fault is enough, because `_has_targets_down` checks all targets of that fault.
     injection_by_fault = {injection.index: injection for injection in injections}
     await asyncio.gather(
         *(_wait_for_fault_recovery(injection, clock, started_at) for injection in injection_by_fault.values())

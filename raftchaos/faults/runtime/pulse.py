@@ -1,7 +1,7 @@
-"""The schedule of a fault that is switched on and off (a *pulse*) or repeated.
+"""The schedule of a fault that is switched on and off (`Pulse`) or repeated at intervals (`Every`).
 
-A schedule is a sequence of *beats*, the periods during which the fault is active. It starts with the *run*, which is
-one step of an experiment on one node.
+A schedule is a sequence of *beats*, the periods during which the fault is active. The schedule begins when the *run*
+starts. A run is one step of an experiment on one node.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ IMMEDIATE_BEAT = Beat(0.0, 0.0)
 
 
 def beats(timing: Pulse | Every | None, seed: int) -> Iterator[Beat] | None:
-    """Return the endless beats of a pulse or a repetition, or None for a fault that stays on.
+    """Return an infinite iterator over the beats of a fault, or None if the fault is continuously active.
 
     The same seed gives the same random intervals.
     """

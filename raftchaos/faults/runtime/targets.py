@@ -1,8 +1,9 @@
 """Resolves the targets of a step on this node, and checks the permission to affect each of them.
 
-A *step* is a set of faults that are active together. *Resolving* finds their *targets*, such as processes or proxies.
-This happens for a dry run, before the cluster's leader lets a step start, and again at injection. This module is the
-only caller of `Fault.resolve`, so no fault can bypass the permission check.
+A *step* is a set of faults that are active together. To *resolve* a step is to find the *targets* of its faults, such
+as processes or proxies. A step is resolved on three occasions: during a dry run, before the cluster's leader lets the
+step start, and when its faults are injected. This module is the only caller of `Fault.resolve`, so no fault can bypass
+the permission check.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class DecodedFault(NamedTuple):
 
 
 class TargetResolver:
-    """Resolves targets on one node, in threads of its own so that a hung lookup cannot delay a revert."""
+    """Resolves targets on one node. It has a dedicated thread pool, so a hung lookup cannot delay reverting a fault."""
 
     def __init__(
         self, node: str, proxy: ProxyControl, proxies: Callable[[], Iterable[str]], permission: Authorizer | None
@@ -59,23 +60,32 @@ class TargetResolver:
     async def resolve(
         self, step: ResolvedStep, faults: Sequence[DecodedFault], report: TargetReporter
     ) -> list[tuple[str, ...]]:
-        """Resolve and authorize the targets of each fault of a step, and return the result of `report` for each fault.
+        """Resolve and authorize the targets of each fault of a step.
 
         The work runs in a thread, because /proc, the kernel or a container runtime may be slow.
+
+        Args:
+            report: Converts the targets of one fault to its result, which is either the targets themselves or the text
+                of a dry run.
+
+        Returns:
+            One result per fault. It is empty if the fault is skipped because its proxy is not on this node.
         """
+        # These proxies relay TLS connections without decrypting them.
         passthrough_proxies = await find_tls_passthrough_proxies(self._proxy, [fault for fault, _ in faults])
         pods = step.pods_on(self._node)
         if step.pods and not pods:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
-        node = NodeContext(
+        # `disarmed_safety_nets` lists the safety checks that the experiment has disabled.
+        node_context = NodeContext(
             self._node, tuple(sorted(self._proxy_names())), step.disarmed_safety_nets, passthrough_proxies, pods
         )
 
         def resolve_all() -> list[tuple[str, ...]]:
             return [
                 ()
-                if step.is_left_to_other_nodes(fault_spec, node.proxies)
-                else self._resolve_fault(fault, parameters, node, step, report)
+                if step.is_left_to_other_nodes(fault_spec, node_context.proxies)
+                else self._resolve_fault(fault, parameters, node_context, step, report)
                 for (fault, parameters), fault_spec in zip(faults, step.faults, strict=True)
             ]
 
@@ -91,9 +101,9 @@ class TargetResolver:
             return report(fault, parameters, targets)
 
     async def check(self, step: ResolvedStep, target: str, parameters: Parameters) -> None:
-        """Raise `RaftchaosError` unless the step may currently affect a target that is already known."""
-        node = NodeContext(self._node, (), pods=step.pods_on(self._node))
-        await self._run_in_thread(lambda: self._authorize(target, parameters, node, step), step)
+        """Check the permission for a previously resolved target. Raises `RaftchaosError` if the check fails."""
+        node_context = NodeContext(self._node, (), pods=step.pods_on(self._node))
+        await self._run_in_thread(lambda: self._authorize(target, parameters, node_context, step), step)
 
     async def _run_in_thread(self, work: Callable[[], T], step: ResolvedStep) -> T:
         try:

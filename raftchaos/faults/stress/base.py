@@ -1,11 +1,13 @@
 """The base class of the faults that run a stressor in a worker process.
 
 A *stressor* is the code that consumes a resource, and the *worker* is the child process that runs it. The main process
-starts the worker, sends it each new end of the *lease* (the time until which faults may stay active), and stops it.
+starts and stops the worker. It also tells the worker about each renewal of the *lease*, the time until which faults may
+stay active.
 
-An *injection* is one fault on one target. Its *undo step* is plain data that lets any process revert it. The step finds
-the worker and its descendants by a *token* in their environment. An injection's *effect* is a set of counters, of which
-`touched` is zero if the stressor consumed nothing.
+An *injection* is one fault on one target. Its *undo step* is a dictionary that lets any process revert the injection.
+The undo step contains a *token*, which identifies the worker and its descendants because it is also in their
+environment. An injection's *effect* is a set of counters. The counter `touched` is zero if the stressor consumed
+nothing.
 """
 
 from __future__ import annotations
@@ -56,22 +58,27 @@ class _StressorInjection:
 
     @property
     def folder(self) -> Path:
-        """The directory of the progress file."""
+        """The directory of the progress file, in which the worker reports its state and counters."""
         return Path(self.step["folder"])
 
     def stop(self) -> None:
-        """Run the undo step and store its result, even if the awaiting task is canceled. Raises `RevertFailed`."""
+        """Run the undo step and store its result in `effect`. Raises `RevertFailed`.
+
+        This method runs in a thread. It stores the result itself, so the result survives if the task that awaits the
+        thread is canceled.
+        """
         self.effect = {"touched": 0, **undo.stop_stressor(self.step)}
 
 
 def resource_target(resource_name: str, pod: Pod | None) -> str:
-    """Return the target name of a resource, such as the CPU, that exists once per node or pod."""
+    """Return the target name for a resource (such as the CPU) of a pod, or of the node if `pod` is None."""
     return resource_name if pod is None else selector.make_target_name(resource_name, f"pod={pod}")
 
 
 class StressorFault(CatalogueFault[P], Generic[P]):
-    """A fault that runs a stressor. Subclasses define its targets, its parameters and the files that it creates."""
+    """A fault that runs a stressor. Subclasses define the targets, and the stressor's parameters and files."""
 
+    # The worker exits by itself when the lease expires, so it needs each renewal.
     holds_deadline = True
 
     def __init__(self, catalogue: FaultType, parameters: type[P], host: Host) -> None:
@@ -85,18 +92,20 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         """Return the parameters for the stressor. `files` is the result of `created_paths`."""
 
     def resolve_targets(self, node: NodeContext, check_target: Callable[[Pod | None], str]) -> tuple[str, ...]:
-        """Return the node's target, or one target per pod.
+        """Return one target per selected pod, or a single target for the node if no pods are selected.
 
-        `check_target` is called once with None for the node, or once for each pod. During a call for a pod, resources
-        are measured in that pod's cgroups. The callback checks that enough of the resource is available, and returns
-        the target's name, or raises `Refused`.
+        Args:
+            check_target: Checks that enough of the resource is available and returns the target's name, or raises
+                `Refused`. It is called once for each pod, or once with None for the node. During a call for a pod,
+                resources are measured in that pod's cgroups.
         """
         if not node.pods:
             return (check_target(None),)
         names = []
         for pod in node.pods:
             container_process = read_process(oldest_pid(pods.pod_pids(pod)))
-            if container_process is None:  # Without a process, our own cgroups would be measured.
+            # Without a process from the pod, the cgroups of raftchaos itself would be measured.
+            if container_process is None:
                 raise NotFound(f"the pod {pod} has just ended", hint="submit the task again")
             with cgroups.use_cgroups_of(container_process.pid):
                 if not cgroups.current_cgroup_dirs():
@@ -106,7 +115,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         return tuple(sorted(names))
 
     def limits_of(self, target: str) -> contextlib.AbstractContextManager[None]:
-        """Return a context in which free resources and limits are measured for the target's cgroups."""
+        """Return a context manager within which free resources and limits are measured in the target's cgroups."""
         container_process = self._container_processes.get(target)
         return cgroups.use_cgroups_of(0 if container_process is None else container_process.pid)
 
@@ -115,7 +124,10 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         return []
 
     def undo_steps(self, key: str, target: str) -> list[UndoStep]:
-        """Return the step that kills the stressor's processes and removes its files, none of which exist yet."""
+        """Register a new injection, and return the undo step that kills its processes and removes its files.
+
+        This is called before `inject`, so the processes and files do not exist yet.
+        """
         token = process_tree.make_token(self._host.owner_id, key, target)
         container_process = self._container_processes.get(target)
         cgroup = cgroups.stressor_cgroup_path(token) if container_process is None else None
@@ -137,7 +149,7 @@ class StressorFault(CatalogueFault[P], Generic[P]):
             with self.limits_of(target):
                 stressor_parameters = self.stressor_parameters(parameters, target, list(injection.step["files"]))
                 container_cgroups = cgroups.current_cgroup_dirs() if injection.container_process is not None else []
-            # With `parents=True`, the umask would determine the mode of the outer directory.
+            # Create both directories explicitly, because `mkdir(parents=True)` does not apply `mode` to parents.
             for folder in (self._state_dir, injection.folder):
                 folder.mkdir(mode=0o700, exist_ok=True)
             identity = {"type": self.type, "key": key, "target": target}
@@ -204,7 +216,10 @@ class StressorFault(CatalogueFault[P], Generic[P]):
                 _send_line(injection.process, repr(lease_end))
 
     async def ended_early(self) -> EndedInjections:
-        """Return the injections whose worker has exited or was killed, unless its container ended too."""
+        """Return the injections whose worker has exited or was killed, each with the reason.
+
+        An injection is omitted if the container in which its worker ran has also ended.
+        """
         reasons = {}
         for key_and_target, injection in self._injections.items():
             if injection.effect is not None or injection.process is None:
@@ -233,7 +248,10 @@ class StressorFault(CatalogueFault[P], Generic[P]):
         self._injections.pop((key, target), None)
 
     async def observe(self) -> list[tuple[str, str]] | None:
-        """Return the injections of this type that still have a process or file, even from before a restart."""
+        """Return the key and target of each injection of this fault type that still has a process or file.
+
+        This includes injections that were started before raftchaos last restarted.
+        """
         return await asyncio.to_thread(self._observe)
 
     def _observe(self) -> list[tuple[str, str]]:
@@ -263,7 +281,7 @@ async def _stop_gracefully(process: spawn.Process) -> None:
 
 
 def _send_line(process: spawn.Process, line: str) -> None:
-    """Send a line to a worker. Failures are ignored, because a worker without new deadlines exits by itself."""
+    """Send a line to a worker, ignoring errors. A worker that misses its renewals exits when the lease expires."""
     assert process.stdin is not None
     with contextlib.suppress(OSError, ValueError):
         os.set_blocking(process.stdin.fileno(), False)
