@@ -1,10 +1,12 @@
 """Plain-language explanations of finished tasks, built from their API views.
 
-The sentence for each single reason comes from `raftchaos.model.reasons.sentences`. This module adds the headings, joins
-the sentences into one line, and spells out the keywords with which runs end, such as `nodeFailed`. A *run* is one step
-of a task on one node.
+A task lists the *reasons* for its verdict, and `raftchaos.model.reasons.sentences` provides a sentence for each reason.
+This module joins those sentences into one line, and puts a heading in front of them.
 
-`typical_causes` adds a hint about what usually makes a service fail under a given kind of fault.
+A *run* is one step of a task on one node. When a run ends early, it records the cause as a keyword, such as
+`nodeFailed`. `explain_run_reason` translates that keyword into plain words.
+
+`typical_causes` returns a hint about what usually makes a service fail under a given kind of fault.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ CATEGORY_HEADINGS: Final = {
     ReasonCategory.DEADLINE: "deadline",
     ReasonCategory.HOOK: "hook",
 }
-"""The words that introduce the reasons of a task."""
+"""The heading that introduces a task's reasons, for each category of reasons."""
 _CAUSES_BY_SYMPTOM: Final = {
     "slow": "a missing or long client timeout; sequential calls whose delays add up",
     "down": "an unhandled error; a missing client timeout; long waits between retries",
@@ -54,7 +56,7 @@ _CAUSES_BY_SYMPTOM: Final = {
 
 
 def explain_run_reason(run_reason: str) -> str:
-    """Spell out the keyword with which a run ended. Any other text, such as an error message, is returned as is."""
+    """Translate a run's keyword into plain words. Any other text, such as an error message, is returned as is."""
     return _RUN_REASON_TEXTS.get(run_reason, run_reason)
 
 
@@ -76,7 +78,7 @@ def explain_verdict(task: TaskRow) -> str:
     # The verdict "failed" makes the heading "the service failed" redundant.
     clauses = [_reason_texts(task) if task.reason_category is ReasonCategory.STEADY_STATE else explain_task(task)]
     if task.status is TaskStatus.CANCELLED and task.reason != task.status:
-        # The reason is the message of the caller who cancelled the task.
+        # In this case, `task.reason` holds the message that was given when the task was canceled.
         clauses = [f"{task.status}: {task.reason}"]
     if task.verdict is Verdict.PASSED and assertion_count:
         clauses.insert(0, "all assertions hold" if assertion_count > 1 else "its assertion holds")
@@ -90,6 +92,7 @@ def explain_verdict(task: TaskRow) -> str:
 
 def typical_causes(task: TaskView) -> str:
     """Return the typical causes of a failure under the fault that broke the service, or an empty string."""
-    steps = (step for step in task.steps if task.broke_in and step.index == task.broke_in.step)
-    symptoms = (FAULTS[fault.type].symptom for step in steps for fault in step.faults if fault.type in FAULTS)
+    # `task.broke_in` is the point at which the service broke, or None if no such point is known.
+    breaking_steps = (step for step in task.steps if task.broke_in and step.index == task.broke_in.step)
+    symptoms = (FAULTS[fault.type].symptom for step in breaking_steps for fault in step.faults if fault.type in FAULTS)
     return next((_CAUSES_BY_SYMPTOM[symptom] for symptom in symptoms if symptom in _CAUSES_BY_SYMPTOM), "")

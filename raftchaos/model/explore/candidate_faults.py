@@ -49,7 +49,7 @@ _GRPC_STATUSES: Final[dict[int, StatusName]] = {
 _FIRST_ERROR_STATUS: Final = 400
 _MEDIAN_PERCENT: Final = 50
 _STALL_MS: Final = 1000 * limits.MAX_TRIAL_HANG_SECONDS
-"""The delay that imitates a response which never arrives."""
+"""The delay that imitates a response that never arrives."""
 
 
 class CandidateFault(NamedTuple):
@@ -60,7 +60,7 @@ class CandidateFault(NamedTuple):
 
 
 def decode_candidate(candidate: Candidate) -> CandidateFault:
-    """Return the fault that a candidate names. Raises ValueError if its parameters do not fit its type."""
+    """Return a candidate's fault with typed parameters. Raise `ValueError` if they are invalid for the fault type."""
     return CandidateFault(candidate.type, convert(candidate.parameters, proxy_fault_type(candidate.type).parameters))
 
 
@@ -68,11 +68,12 @@ def http_equivalent(fault: CandidateFault, *, is_global: bool) -> CandidateFault
     """Return the equivalent fault for HTTP/1.1.
 
     Args:
-        fault: The fault that the candidate names.
-        is_global: Whether the fault affects all requests while it is active, rather than selected single requests.
+        fault: The candidate's fault, as `decode_candidate` returns it.
+        is_global: Whether the fault affects all requests while it is active, rather than individually selected ones.
     """
     match fault.parameters:
-        # The reset is timed from the request's first byte. Otherwise it would hit another request, or none.
+        # Time the reset from the first byte of the selected request. If it were timed from the opening of the
+        # connection, it could hit another request, or none.
         case ResetPeerParameters() as reset if not is_global:
             return CandidateFault(fault.type, replace(reset, since="firstByte"))
         case GrpcParameters(action="status") as grpc:
@@ -99,6 +100,7 @@ def grpc_equivalent(fault: CandidateFault) -> CandidateFault | None:
 
 
 def _grpc_parameters(parameters: ProxyParameters) -> GrpcParameters | None:
+    """Return the parameters of the closest `grpc` fault, or None if a gRPC client would not notice the original."""
     match parameters:
         case GrpcParameters():
             return parameters
@@ -135,6 +137,7 @@ def _changes_body(parameters: HttpModifyParameters) -> bool:
 
 
 def _median_latency_ms(parameters: LatencyParameters) -> float:
+    """Return the median delay. With quantiles, use the first one at or above 50%, or else the last one."""
     if not parameters.quantiles:
         return parameters.latency_ms
     upper_half = (quantile for quantile in parameters.quantiles if quantile.percent >= _MEDIAN_PERCENT)

@@ -4,9 +4,11 @@ An *exploration* is the automatic search for weak spots. A *candidate* is one ki
 is a sorted tuple of indexes into `Exploration.candidates`. A *weak spot* is a minimal fault set that breaks the
 service.
 
-The *entry* is the proxy in front of the service. It selects the requests that take part, the *participants*, and gives
-each a *trial token*: a header value that tells the other proxies which faults to apply. A *global fault* cannot be
-limited to single requests. A *paired test* confirms a weak spot by comparing a fault set with each of its subsets.
+The *entry* is the proxy in front of the service. It selects the requests that take part, which are called
+*participants*. It gives each participant a *trial token*: a header value that tells the other proxies which faults to
+apply. A *global fault* cannot be limited to single requests, so it affects all of them.
+
+A *paired test* confirms a weak spot by comparing a fault set with each subset that has one fault fewer.
 
 `raftchaos/core/explore/DESIGN.md` explains the algorithm.
 """
@@ -27,14 +29,14 @@ from raftchaos.records.record import Count, Finite, Record, Text
 ALPHA: Final = 0.05
 """The maximum probability that an exploration reports any false weak spot.
 
-The same bound applies separately to wrongly reporting any fault set as tolerated.
+Separately, it is also the maximum probability that any fault set is wrongly reported as tolerated.
 """
 MAX_TOLERATED_FAILURE_SHARE: Final = 0.1
 """The service tolerates a fault set if less than this share of the affected requests fail."""
 PROBE_HEADER: Final = "Raftchaos-Probe"
-"""The header that marks the requests of probes, so that they never take part in an exploration."""
+"""The header that marks requests sent by probes (health checks). Such requests never take part in an exploration."""
 NO_HEADER: Final = "none"
-"""The value of `explore.identity` for services that propagate no header."""
+"""The value of the document field `explore.identity`, and of `Exploration.header`, if no header is propagated."""
 HEADER_MISSING_MESSAGES: Final = (
     "the header `{header}` arrives at no proxy",
     "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
@@ -42,9 +44,9 @@ HEADER_MISSING_MESSAGES: Final = (
 )
 """The message and the advice to show if `Findings.header_reaches_no_proxy` is true."""
 _PILE_UP_FACTOR: Final = 3
-"""A fault is reported as a risk to connection and thread pools if it multiplies concurrent requests by this much."""
+"""A fault might exhaust connection or thread pools if it multiplies concurrent requests by at least this factor."""
 _PILE_UP_WAIT_MS: Final = 300
-"""A fault is also reported as a risk to those pools if it adds at least this much latency."""
+"""A fault might also exhaust connection or thread pools if it adds at least this much latency."""
 
 FaultIndex = Annotated[int, Meta(ge=0, lt=limits.MAX_EXPLORE_FAULTS)]
 """An index into `Exploration.candidates`."""
@@ -58,12 +60,15 @@ class Candidate(Record, frozen=True, omit_defaults=True):
 
     proxy: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)]
     name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
-    """The document's name for the kind of fault, such as `down` or `slow`."""
+    """The name that the experiment document gives to this kind of fault, such as `down` or `slow`."""
     type: str
     parameters: Mapping[str, Any]
-    """The complete parameters under their document keys, without proxy, matcher, sample, probability or pulse."""
+    """The fault's parameters, including defaults, keyed by their names in documents.
+
+    The parameters that select traffic are omitted: `proxy`, `match`, `sample`, `probability` and `pulse`.
+    """
     everybody: bool = False
-    """Whether this is a global fault, which affects all requests because its proxy cannot tell them apart."""
+    """Whether this is a global fault. It affects all requests, because its proxy cannot tell requests apart."""
 
     def __str__(self) -> str:
         return f"{self.proxy} {self.name}"
@@ -80,7 +85,7 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     header: str = "baggage"
     """The lowercase name of the header that the services propagate."""
     known: tuple[FaultSet, ...] = ()
-    """The accepted weak spots, which are never tried and do not fail the task."""
+    """The weak spots that the user already knows and accepts. They are never tried, and do not fail the task."""
     error_share: _Share = 0.01
     """The tolerated increase in the failure rate.
 
@@ -89,11 +94,11 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     late_ms: Annotated[float, Meta(gt=0, le=3_600_000)] | None = None
     """The latency above which a request counts as failed, or None if there is no latency objective."""
     error_texts: tuple[Text, ...] = ()
-    """Strings that mark a response as failed, regardless of its status, if they occur at its beginning."""
+    """Strings that indicate an error. A response fails, whatever its status, if one of them occurs near its start."""
     customers_share: _Share = 0.05
     """The share of the requests at the entry that may take part."""
     failures_at_most: Count = 2_000
-    """The total number of requests that may fail under faults."""
+    """The limit on the total number of requests that fail under faults."""
     look_only: bool = False
     """Whether the exploration only observes the traffic, and injects no faults."""
 
@@ -104,13 +109,16 @@ class Exploration(Record, frozen=True, omit_defaults=True):
 
     @property
     def mutually_exclusive_proxies(self) -> list[str]:
-        """The proxies whose faults are never tried in pairs, because only one global fault is active at a time."""
+        """The proxies whose faults are never paired with each other, because only one global fault runs at a time.
+
+        The list is empty if no such pair could arise: fewer than two proxies have global faults, or `at_once` is 1.
+        """
         proxies = list(dict.fromkeys(candidate.proxy for candidate in self.candidates if candidate.everybody))
         return proxies if len(proxies) > 1 and self.at_once > 1 else []
 
 
 class ArmResult(Record, frozen=True):
-    """The results of one arm of a paired test, that is, of the requests that had the same fault set."""
+    """The results of one *arm* of a paired test. An arm is the group of requests that received the same fault set."""
 
     faults: FaultSet
     requests: Count
@@ -128,19 +136,24 @@ class WeakSpot(Record, frozen=True, omit_defaults=True):
     endpoints: tuple[Text, ...]
     """The endpoint on which the paired test ran, followed by other endpoints that failed under the fault set."""
     arms: tuple[ArmResult, ...]
-    """The results for the whole set, followed by those for each subset with one fault less."""
+    """The results for the whole set, followed by those for each subset with one fault fewer."""
     after_seconds: Finite
     """The time of the discovery, measured from the start of the exploration."""
 
 
 class FaultSetState(StrEnum):
-    """The state of knowledge about a fault set. `held` means that the service tolerates it."""
+    """The current state of the search's knowledge about a fault set."""
 
     OPEN = "open"
+    """The set has no result yet."""
     SUSPECTED = "suspected"
+    """A paired test is checking whether the set is a weak spot."""
     BROKEN = "broken"
+    """The set is a confirmed weak spot."""
     HELD = "held"
+    """The service tolerates the set."""
     UNDECIDED = "undecided"
+    """The search could not classify the set. `UndecidedReason` lists the possible reasons."""
     NEVER_TOGETHER = "neverTogether"
     """No request was seen to use all of the set's proxies."""
 
@@ -152,8 +165,9 @@ class UndecidedReason(StrEnum):
     RARE = "rare"
     """Too few requests were affected by the set."""
     FAILS_SOMETIMES = "failsSometimes"
+    """Some requests failed, but the failures could not be attributed to the set."""
     ERROR_TEXT = "errorText"
-    """The responses have a status below 500, but look like errors compared with those without faults."""
+    """The responses have a status below 500, but look like errors when compared with responses without faults."""
     NO_EFFECT = "noEffect"
     """One of the faults left most requests unchanged."""
 
@@ -174,10 +188,15 @@ class HeaderPropagation(StrEnum):
     """The result of propagating the header with the trial token from the entry to a proxy."""
 
     ARRIVES = "arrives"
+    """The trial tokens reach the proxy."""
     SOMETIMES = "sometimes"
+    """The trial tokens reach the proxy in some requests, but are lost or altered in others."""
     DROPPED = "dropped"
+    """The proxy has seen HTTP requests, but none with a trial token."""
     REWRITTEN = "rewritten"
+    """The trial tokens reach the proxy only in altered form."""
     NOT_HTTP = "notHttp"
+    """The proxy has seen only protocols other than HTTP."""
     UNUSED = "unused"
     """The proxy has seen no traffic."""
 
@@ -200,9 +219,12 @@ class LoadAmplification(Record, frozen=True):
 
     fault: FaultIndex
     calls_without: Finite
-    """The number of requests at the fault's proxy per customer request that reaches it, without the fault."""
+    """The number of requests that the fault's proxy receives per customer request, while the fault is absent.
+
+    Only customer requests that cause at least one request to that proxy are counted.
+    """
     calls_with: Finite
-    """The same ratio with the fault."""
+    """The same ratio as `calls_without`, while the fault is present."""
     open_factor: Finite
     """The factor by which concurrent requests at the entry would grow if all requests had the fault."""
     wait_ms: Finite = 0.0
@@ -210,9 +232,10 @@ class LoadAmplification(Record, frozen=True):
 
     @property
     def may_exhaust_pools(self) -> bool:
-        """Whether connection or thread pools may fill up.
+        """Whether the fault might exhaust connection or thread pools.
 
-        `wait_ms` is checked too, because an overloaded host lowers `open_factor` but not `wait_ms`.
+        `open_factor` is relative to the normal latency, so it is too low on an overloaded host, where all requests are
+        slow. `wait_ms` is an absolute time, and is therefore checked as well.
         """
         return self.open_factor >= _PILE_UP_FACTOR or self.wait_ms >= _PILE_UP_WAIT_MS
 
@@ -224,9 +247,9 @@ class ExplorationEndReason(StrEnum):
     SETTLED = "settled"
     """Every fault set has a result."""
     BUDGET = "budget"
-    """The budget `failures_at_most` is used up."""
+    """The number of failed requests has reached `Exploration.failures_at_most`."""
     FULL = "full"
-    """The findings cannot hold any more weak spots."""
+    """The findings have reached their size limit, and cannot hold any more weak spots."""
     NOTHING_REACHED = "nothingReached"
     """No request with a trial token reaches a proxy."""
     LOOKED = "looked"
@@ -234,7 +257,10 @@ class ExplorationEndReason(StrEnum):
 
 
 class Findings(Record, frozen=True, omit_defaults=True):
-    """The results of an exploration so far. Users see these results, and a new leader resumes the search from them."""
+    """The results of an exploration so far.
+
+    Users see these results. If the cluster's leader changes, the new leader resumes the search from them.
+    """
 
     seconds: Finite = 0.0
     """The time for which the exploration has been running."""
@@ -250,9 +276,9 @@ class Findings(Record, frozen=True, omit_defaults=True):
     reach: tuple[ProxyReach, ...] = ()
     """For each proxy, its traffic and whether the trial tokens arrive there."""
     strains: tuple[LoadAmplification, ...] = ()
-    """The load amplification of those faults that cause any."""
+    """One entry for each fault that causes additional load."""
     unsearched: tuple[Text, ...] = ()
-    """The busiest endpoints that got no faults.
+    """The busiest of the endpoints at which no faults were tried.
 
     These endpoints had too few participants, or failed too often without faults.
     """
@@ -261,32 +287,36 @@ class Findings(Record, frozen=True, omit_defaults=True):
     turn: FaultIndex | None = None
     """The global fault that is currently active."""
     remaining_seconds: Finite | None = None
-    """The estimated time until every fault set is settled, or None if it is unknown."""
+    """The estimated time until every fault set has a result, or None if it is unknown."""
     ending: ExplorationEndReason = ExplorationEndReason.NONE
     memory: bytes = b""
     """The internal state of the search algorithm, which is never shown to users."""
 
     @property
     def header_reaches_no_proxy(self) -> bool:
-        """Whether proxies see HTTP requests, but none with the header. Clients may be bypassing the entry."""
+        """Whether proxies see HTTP requests, but none with the header. If so, clients might be bypassing the entry."""
         irrelevant_results = {HeaderPropagation.UNUSED, HeaderPropagation.NOT_HTTP}
         results_at_http_proxies = {reach.passing for reach in self.reach} - irrelevant_results
         return results_at_http_proxies == {HeaderPropagation.DROPPED}
 
 
 def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
-    """Return a result for each single fault and pair that must be settled, with the state `OPEN` if none exists yet.
+    """Return the current result of each single fault and each pair that the exploration must evaluate.
 
-    The list omits accepted weak spots, pairs that contain a weak spot, and pairs that are never tried: two faults at
-    the same proxy, or two global faults.
+    A fault set that has no result yet is returned with the state `OPEN`. The list omits accepted weak spots, pairs that
+    contain a weak spot, and pairs that are never tried: two faults at the same proxy, or two global faults.
     """
     candidates = exploration.candidates
     accepted_weak_spots = set(exploration.known)
-    results = {spot.faults: FaultSetResult(spot.faults, FaultSetState.BROKEN, 0, 0) for spot in findings.weak_spots}
+    result_by_fault_set = {
+        spot.faults: FaultSetResult(spot.faults, FaultSetState.BROKEN, 0, 0) for spot in findings.weak_spots
+    }
     pairable_faults = [
-        index for index in range(len(candidates)) if (index,) not in accepted_weak_spots and (index,) not in results
+        index
+        for index in range(len(candidates))
+        if (index,) not in accepted_weak_spots and (index,) not in result_by_fault_set
     ]
-    results |= {result.faults: result for result in findings.cells}
+    result_by_fault_set |= {result.faults: result for result in findings.cells}
     fault_sets: list[FaultSet] = [(index,) for index in range(len(candidates))]
     if exploration.at_once > 1:
         for first_index, second_index in combinations(pairable_faults, 2):
@@ -296,7 +326,7 @@ def fault_sets_to_settle(exploration: Exploration, findings: Findings) -> list[F
             if first.proxy != second.proxy and not are_both_global:
                 fault_sets.append((first_index, second_index))
     return [
-        results.get(faults) or FaultSetResult(faults, FaultSetState.OPEN, 0, 0)
+        result_by_fault_set.get(faults) or FaultSetResult(faults, FaultSetState.OPEN, 0, 0)
         for faults in fault_sets
         if faults not in accepted_weak_spots
     ]
@@ -311,10 +341,16 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     absent_proxies: tuple[str, ...] = ()
     """The exploration's proxies that were not taking part on any node when it ended."""
     last_global_fault: FaultIndex | None = None
-    """The most recent global fault. It is kept because its effect on other requests is evaluated some seconds later."""
+    """The most recent global fault.
+
+    It is remembered after it ends, because the probes' results from that period are evaluated some seconds later.
+    """
     global_fault_ended_ms: Count = 0
     """The time at which `last_global_fault` ended, or 0 if it was still active when the exploration ended."""
     step_counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
-    """In a sequential exploration, the index of each evaluated step with the counts of its worst-affected probe."""
+    """In a sequential exploration, one pair for each evaluated step.
+
+    A pair holds the step's index and the result counts of the probe that the step affected most.
+    """
     repeated_step: Count | None = None
-    """The index of the step that is being repeated because its first attempt was disturbed, as by a lost node."""
+    """The index of the step that is being repeated because an event, such as a lost node, disturbed its first try."""

@@ -1,8 +1,9 @@
 """The steps of a sequential exploration (`identity: none`), and a warning about its cost.
 
-An exploration searches for *fault sets*, combinations of faults at different proxies, that break a service. If the
-services propagate no header, faults cannot be limited to single requests. Each fault set then becomes an ordinary step
-that affects all requests.
+An exploration searches for *weak spots*: minimal fault sets that break a service. A *fault set* is a combination of
+faults at different proxies. Normally, a header that the services propagate tells the proxies which faults to apply to
+each request. Without such a header, faults cannot be limited to single requests. The exploration is then *sequential*:
+each fault set becomes an ordinary step that affects all requests.
 """
 
 from __future__ import annotations
@@ -18,16 +19,17 @@ from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration,
 DEFAULT_FAULT_SET_SECONDS: Final = 20.0
 """The default time for which each fault set is active."""
 _PAUSE_FRACTION: Final = 0.25
-"""The pause before a fault set, relative to the set's duration.
+"""The pause before a fault set, as a fraction of the set's duration.
 
-The pause keeps requests that one set has delayed from counting against the next set.
+Without the pause, requests delayed by one set could be counted against the next set.
 """
 
 
 def enumerate_fault_sets(exploration: Exploration) -> Iterator[FaultSet]:
     """Yield the fault sets to try, smallest first.
 
-    Each set has at most one fault per proxy, and contains no set that the user has accepted as a known weak spot.
+    Each set has at most `exploration.at_once` faults, and at most one fault per proxy. Weak spots that the user has
+    accepted (`exploration.known`) are skipped, and so are their supersets.
     """
     candidates = exploration.candidates
     accepted_weak_spots = set(exploration.known)
@@ -54,11 +56,11 @@ def step_for_fault_set(
 ) -> ResolvedStep:
     """Return the step that tries a fault set. If the service breaks, the step ends but the task continues.
 
-    `disarm` names the safety nets that the experiment switches off.
+    `disarm` names the safety nets (built-in protections, such as `selfHarm`) that the experiment switches off.
     """
     candidates = [exploration.candidates[index] for index in faults]
     name = " + ".join(map(str, candidates))
-    suffix = f" {'+'.join(map(str, faults))}"  # This keeps truncated names unique.
+    suffix = f" {'+'.join(map(str, faults))}"  # Appended to a truncated name, to keep it unique.
     return ResolvedStep(
         name if len(name) <= limits.MAX_NAME_LENGTH else name[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix,
         ", ".join(candidate.type for candidate in candidates),

@@ -27,6 +27,7 @@ _RESERVED_HEADERS: Final = (
     "transfer-encoding",
     "upgrade",
 )
+"""The headers to which no value can be appended, and which therefore cannot serve as the `identity` header."""
 
 _Proxies = Annotated[list[ProxyName], Meta(max_length=limits.MAX_EXPLORE_PROXIES), UNIQUE_ITEMS]
 _WeakSpot = Annotated[
@@ -39,7 +40,7 @@ _WeakSpot = Annotated[
 
 
 def _validate_identity_header(header: str) -> Violation | None:
-    """Check that the header can carry an additional value: the token that selects a request's faults."""
+    """Check that raftchaos can append a token to this header. The token tells proxies which faults a request gets."""
     if header.lower() == "traceparent":
         return InvalidValue(
             "tracestate, which is propagated along with traceparent; no value can be appended to traceparent"

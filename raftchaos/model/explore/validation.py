@@ -1,13 +1,16 @@
 """Validation of `spec.explore`, and its translation into steps and a steady state.
 
 An *exploration*, or *search*, looks for *weak spots*: minimal sets of faults that break a service. The *steady state*
-is the list of probes that a healthy service passes. A *candidate* is one kind of fault at one proxy. A *global fault*
-affects all requests, and is used at the proxies listed in `explore.everybody`.
+is the list of probes that a healthy service passes. A *candidate* is one kind of fault at one proxy, and a *fault set*
+is a combination of candidates. A *global fault* affects all requests, and is used at the proxies listed in
+`explore.everybody`.
 
-An exploration normally becomes a single step with the fault `explore`. The *entry*, the proxy in front of the service,
-then selects the requests that get faults. These *participants* are expected to fail, so the steady state is adjusted to
-watch only the other requests during the search. With `identity: none`, each fault set becomes a step of its own
-instead.
+An exploration normally becomes a single step with the fault `explore`. The *entry* is the proxy in front of the
+service. During that step, it selects the requests that get faults, which are called *participants*. Participants are
+expected to fail, so the steady state is adjusted to watch only the other requests during the search.
+
+With `identity: none`, the services propagate no header that could mark participants. The exploration is then
+*sequential*: each fault set becomes a step of its own, and affects all requests.
 """
 
 from __future__ import annotations
@@ -39,31 +42,37 @@ from raftchaos.records.record import pack, to_plain
 EXPLORE_STEP_NAME: Final = "search"
 _NON_PARTICIPANTS_PROBE_NAME: Final = "other customers"
 _DEFAULT_ERROR_SHARE: Final = 0.01
-_MAX_LOOK_ONLY_SECONDS: Final = 90.0  # A dry run ends by then, even with few requests.
-_MIN_DEADLINE_SECONDS: Final = 20.0  # Discovering the endpoints takes half of this time.
+# The time limit of a dry run (`lookOnly`). The dry run ends by then, even if it sees few requests.
+_MAX_LOOK_ONLY_SECONDS: Final = 90.0
+# The search spends half of this time discovering the service's endpoints.
+_MIN_DEADLINE_SECONDS: Final = 20.0
 _MAX_EXPLORATION_BYTES: Final = limits.MAX_CONTROL_FRAME_BYTES * 3 // 4
-"""The size limit for all copies of an exploration. Each proxy gets a copy, and a node's copies share one message."""
+"""The limit on the combined size of all copies of an `Exploration`.
+
+Each proxy gets a copy, and the copies for all proxies of a node are sent in a single message.
+"""
 
 
 def resolve_exploration(
     context: ValidationContext, spec: OrchestrationSpec, experiment: ResolvedOrchestration
 ) -> ResolvedOrchestration | None:
-    """Add the spec's exploration to an experiment that has no steps yet. Return None if it is invalid.
+    """Return `experiment`, which has no steps yet, with the exploration of `spec` and its steps added.
 
-    `context.path` is the path of the spec.
+    If the exploration is invalid, report the problems to `context` and return None. `context.path` must be the location
+    of `spec` in the document.
     """
     explore = spec.explore
-    problem_count = len(context.problems.recorded)
+    initial_problem_count = len(context.problems.recorded)
     assert explore is not None, "only a search has no steps"
     for path, actual, expected in _find_conflicts(spec):
         context.report((*context.path, *path), actual, FieldConflict(expected))
     explore_context = ValidationContext(context.origin, (*context.path, "explore"), context.problems)
     _check_proxies(explore_context, explore)
     candidates = _resolve_candidates(explore_context, explore)
-    if len(context.problems.recorded) > problem_count:
+    if len(context.problems.recorded) > initial_problem_count:
         return None
     objectives = _entry_objectives(experiment.steady_state, explore.entry)
-    percent = spec.safety.customers_percent or (100.0 if spec.load else DEFAULT_CUSTOMERS_PERCENT)
+    participant_percent = spec.safety.customers_percent or (100.0 if spec.load else DEFAULT_CUSTOMERS_PERCENT)
     exploration = Exploration(
         entry=explore.entry,
         candidates=candidates,
@@ -73,12 +82,12 @@ def resolve_exploration(
         error_share=objectives["errorShareBelow"],
         late_ms=objectives.get("latency", {}).get("belowMs"),
         error_texts=tuple(explore.error_texts),
-        customers_share=percent / 100,
+        customers_share=participant_percent / 100,
         failures_at_most=spec.safety.failed_requests_at_most or DEFAULT_MAX_FAILED_REQUESTS,
         look_only=explore.look_only,
     )
     if exploration.is_sequential and len(candidates) <= limits.MAX_EXPLORE_FAULTS:
-        if len(context.problems.recorded) != problem_count:
+        if len(context.problems.recorded) != initial_problem_count:
             return None
         return _resolve_sequential(explore_context, spec, experiment, exploration, objectives)
     if (
@@ -89,20 +98,20 @@ def resolve_exploration(
         context.report(
             explore_context.path, actual, SizeLimitExceeded("fewer proxies or faults, or shorter parameters")
         )
-    if len(context.problems.recorded) > problem_count:
+    if len(context.problems.recorded) > initial_problem_count:
         return None
-    seconds = (
+    duration_seconds = (
         min(experiment.deadline_seconds, _MAX_LOOK_ONLY_SECONDS) if explore.look_only else experiment.deadline_seconds
     )
     step = ResolvedStep(
         EXPLORE_STEP_NAME,
         EXPLORE,
         (ResolvedFault(EXPLORE, {"exploration": to_plain(exploration)}),),
-        seconds,
+        duration_seconds,
         retries=limits.MAX_STEP_RETRIES,
         disarmed_safety_nets=tuple(spec.safety.disarm),
     )
-    experiment = replace(experiment, explore=exploration, steps=(step,), deadline_seconds=seconds)
+    experiment = replace(experiment, explore=exploration, steps=(step,), deadline_seconds=duration_seconds)
     if explore.look_only:
         return replace(experiment, steady_state=(), assertions=(), hooks=())
     return replace(experiment, steady_state=_exclude_participants(experiment.steady_state, exploration, objectives))
@@ -115,7 +124,7 @@ def _resolve_sequential(
     exploration: Exploration,
     objectives: Mapping[str, Any],
 ) -> ResolvedOrchestration | None:
-    """Add a step for each fault set, and make sure that a probe watches the entry's traffic during all of them."""
+    """Add a step for each fault set, and make sure that a probe watches the entry's traffic during every step."""
     assert spec.explore is not None
     fault_sets = list(islice(enumerate_fault_sets(exploration), limits.MAX_STEPS + 1))
     if not 0 < len(fault_sets) <= limits.MAX_STEPS:
@@ -136,20 +145,22 @@ def _resolve_sequential(
     )
     if all(ProbePhase.CHAOS not in probe.during for probe in entry_probes):
         probes = (*probes, _entry_traffic_probe("customers", probes, exploration, objectives))
-    needed_seconds = max(min_stage_seconds(probe) for probe in probes if ProbePhase.CHAOS in probe.during)
-    seconds = spec.explore.duration_seconds or max(DEFAULT_FAULT_SET_SECONDS, needed_seconds)
-    if seconds < needed_seconds:
-        actual = f"{seconds:g}: too short to show what the service survives"
+    min_step_seconds = max(min_stage_seconds(probe) for probe in probes if ProbePhase.CHAOS in probe.during)
+    step_seconds = spec.explore.duration_seconds or max(DEFAULT_FAULT_SET_SECONDS, min_step_seconds)
+    if step_seconds < min_step_seconds:
+        actual = f"{step_seconds:g}: too short to show what the service survives"
         context.report(
             (*context.path, "durationSeconds"),
             actual,
-            FieldConflict(f"at least {needed_seconds:g}, or probes with fewer hiccupSeconds"),
+            FieldConflict(f"at least {min_step_seconds:g}, or probes with fewer hiccupSeconds"),
         )
         return None
     # Every fault affects all requests here, so global faults need no special treatment.
     candidates = tuple(replace(candidate, everybody=False) for candidate in exploration.candidates)
     exploration = replace(exploration, candidates=candidates, customers_share=1.0)
-    steps = tuple(step_for_fault_set(exploration, faults, seconds, tuple(spec.safety.disarm)) for faults in fault_sets)
+    steps = tuple(
+        step_for_fault_set(exploration, faults, step_seconds, tuple(spec.safety.disarm)) for faults in fault_sets
+    )
     return replace(experiment, explore=exploration, steps=steps, steady_state=probes)
 
 
@@ -197,7 +208,7 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
     assert spec.explore is not None
     explore = spec.explore
     if explore.identity.lower() == NO_HEADER:
-        header_rules: tuple[tuple[object, Path, str], ...] = (
+        no_header_rules: tuple[tuple[object, Path, str], ...] = (
             (
                 (safety.customers_percent or 100) < 100,
                 ("safety", "customersPercent"),
@@ -212,7 +223,7 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         )
         yield from (
             (path, "this field together with identity: none", expected)
-            for is_violated, path, expected in header_rules
+            for is_violated, path, expected in no_header_rules
             if is_violated
         )
         return
@@ -240,6 +251,7 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
 
 
 def _check_proxies(context: ValidationContext, explore: Explore) -> None:
+    """Check that `explore.proxies` excludes the entry, and includes every proxy that the other lists name."""
     if explore.entry in explore.proxies:
         path = (*context.path, "proxies", explore.proxies.index(explore.entry))
         context.report(
@@ -291,7 +303,9 @@ def _resolve_candidates(context: ValidationContext, explore: Explore) -> tuple[C
 
 
 def _build_candidate(proxy: str, kind: ExploreFault, fault: ResolvedFault, *, is_global: bool) -> Candidate:
-    if is_global and fault.type == "http_error":  # Most proxies with global faults do not carry HTTP.
+    # A global `http_error` is replaced by a connection reset, because most proxies with global faults do not carry
+    # HTTP.
+    if is_global and fault.type == "http_error":
         fault = ResolvedFault("reset_peer", {})
     complete_parameters = parse_model_or_raise(FAULTS[fault.type].parameters, fault.parameters).to_document()
     parameters = {key: value for key, value in complete_parameters.items() if key != "probability"}
@@ -301,7 +315,7 @@ def _build_candidate(proxy: str, kind: ExploreFault, fault: ResolvedFault, *, is
 def _resolve_known_weak_spots(
     context: ValidationContext, explore: Explore, candidates: Sequence[Candidate]
 ) -> tuple[FaultSet, ...]:
-    """Convert the accepted weak spots from `PROXY.FAULT` names to fault sets."""
+    """Convert the weak spots that the user accepts (`explore.known`) from `PROXY.FAULT` names to fault sets."""
     indexes_by_name = {
         f"{candidate.proxy}.{candidate.name}": fault_index for fault_index, candidate in enumerate(candidates)
     }
@@ -333,9 +347,12 @@ def _resolve_known_weak_spots(
 def _entry_objectives(probes: Sequence[ResolvedProbe], entry: str) -> dict[str, Any]:
     """Return the objectives for requests at the entry: `errorShareBelow` and, if a probe sets it, `latency`.
 
-    Traffic probes of the entry take precedence, then probes of a generated load, then probes of all traffic. Probes of
-    a single endpoint or of a proxy behind the entry are ignored, because they do not describe all customers.
+    The objectives are taken from the traffic probes. Probes of the entry have the highest precedence, followed by
+    probes of a generated load, and then by probes of all traffic. Probes of a single endpoint or of a proxy behind the
+    entry are ignored, because they cover only some of the requests.
     """
+    # A traffic probe has at most one parameter. Each pair is that parameter's name and its required value. A name of
+    # None stands for a probe without parameters, and a value of None accepts any value.
     precedence = [("proxy", entry), ("load", None), (None, None)]
     traffic_probes = [probe for probe in probes if probe.type == traffic.PROBE.type]
     probes_by_precedence = [
@@ -355,8 +372,9 @@ def _sees_participants(
 ) -> bool:
     """Return whether a probe's result would be distorted by the participants.
 
-    Only the entry excludes participants from its counts. That makes its throughput too low, so a throughput objective
-    is distorted even at the entry.
+    Health probes and traffic probes count the participants' failures. The exception is a traffic probe of the entry,
+    because the entry leaves participants out of its counts. However, leaving them out lowers the measured throughput,
+    so a throughput objective is distorted even at the entry.
     """
     if type_ != traffic.PROBE.type:
         return type_ == health.PROBE.type
@@ -368,8 +386,9 @@ def _exclude_participants(
 ) -> tuple[ResolvedProbe, ...]:
     """Adjust the probes so that only non-participants are watched during the exploration.
 
-    Participants are expected to fail, so probes that count them apply only before and after the faults. A probe of the
-    entry's traffic is added if there is none. If all requests take part, no traffic probe applies during the faults.
+    Participants are expected to fail, so probes that count participants apply only before and after the faults. A probe
+    of the entry's traffic is added if there is none. If all requests are participants, no traffic probe applies during
+    the faults.
     """
     adjusted_probes = []
     has_entry_probe = False

@@ -1,8 +1,10 @@
-"""The declarations of all fault types: their names, their parameters and the rules that make those valid.
+"""The declarations of all fault types: their names, their parameters and their validation rules.
 
-A *fault type* is declared by a module that is named after it. The module defines a parameter class, whose docstring
-and field descriptions users see in the JSON schema, and `FAULT`, the type's entry in the *catalog*. A *continuous*
-fault stays active until it is reverted. A *one-shot* fault, such as killing a process, cannot be reverted.
+Each *fault type* is declared in a module of the same name. The module defines a parameter class and `FAULT`, the type's
+entry in the *catalog*. Users see the class's docstring and field descriptions in the JSON schema.
+
+A *continuous* fault stays active until it is reverted. A *one-shot* fault, such as killing a process, cannot be
+reverted.
 
 - `catalog` maps each type's name to its entry.
 - `base` defines `FaultType` and the base classes of all parameters.
@@ -12,6 +14,6 @@ fault stays active until it is reverted. A *one-shot* fault, such as killing a p
   requests) and `sql_base` (which statements).
 - `provider_errors` holds the error responses of well-known APIs, which `http_error` can imitate.
 
-Nothing here injects a fault, so the command line can validate a document without loading the implementations. Those
-are in `raftchaos.faults` and `raftchaos.proxy.faults`.
+This package contains no code that injects faults, so the command line can validate a document without loading that
+code. The implementations are in `raftchaos.faults` and `raftchaos.proxy.faults`.
 """

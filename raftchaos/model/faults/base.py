@@ -1,10 +1,10 @@
 """The base classes of all fault parameters, and `FaultType`, the catalog entry that describes a fault.
 
-A *continuous* fault stays active until it is reverted, and may pulse. A *one-shot* fault, such as killing a process,
-cannot be reverted, and may repeat. To *pulse* is to be switched on and off repeatedly.
+A *continuous* fault stays active until it is reverted. It can *pulse*, that is, be switched on and off repeatedly. A
+*one-shot* fault, such as killing a process, cannot be reverted, but it can be repeated.
 
-A *run* is one step of a task on one node. Before a node injects a continuous fault, it writes an *undo record*, which
-says how to revert the fault, to a file called the *undo journal*.
+A *run* is one step of a task on one node. Before a node injects a continuous fault, it writes an *undo record* to a
+file called the *undo journal*. The record says how to revert the fault.
 """
 
 from __future__ import annotations
@@ -70,20 +70,24 @@ class Parameters(SpecModel):
     targets_controllers: ClassVar[bool] = False
     """Whether the fault acts on the controllers of the pods, such as their Deployments.
 
-    If so, only one pod of each controller is selected. Otherwise, several nodes would inject the same fault.
+    If so, only one pod of each controller is selected. Selecting several pods would make several nodes inject the same
+    fault into the same controller.
     """
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a scenario's parameters overridden by a step's. Both are keyed by their camelCase document names."""
+        """Return `defaults` updated with `overrides`. Both are keyed by the camelCase names that documents use.
+
+        The defaults come from a *scenario*, a reusable fault definition. The overrides come from a step that uses it.
+        """
         return {**defaults, **overrides}
 
     @classmethod
     def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
-        """Return the parameters with the defaults that make the fault affect everything in a pod.
+        """Return the parameters, with any defaults added that are needed for the fault to affect a whole pod.
 
-        The parameters are keyed by their camelCase document names. If they already select something narrower, that
-        selection is kept.
+        The parameters are keyed by their camelCase document names. If they already select only part of a pod, that
+        selection is kept. The base implementation adds nothing.
         """
         return parameters
 
@@ -124,7 +128,7 @@ TIMING_PARAMETERS: Final = ("pulse", "every")
 """The parameters that determine when a fault is active, rather than what it does."""
 
 LOCATION_PARAMETERS: Final = ("namespace", "container", "pidFile", "proxy")
-"""The parameters that locate a target on a node. A fault in a pod has none of them."""
+"""The parameters that locate a target on a node. They do not apply to a fault that targets pods."""
 
 ParametersClass = type[Parameters]
 Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
@@ -138,22 +142,28 @@ class FaultType(Struct, frozen=True, kw_only=True):
     kind: Literal["continuous", "oneShot"]
     """Whether the fault stays active until it is reverted.
 
-    A continuous fault has an undo record and the parameter `pulse`. It is reverted when the node's lease expires, that
-    is, when the node has not heard from the leader for too long. A one-shot fault has neither an undo record nor a
-    lease, and has the parameter `every`.
+    A continuous fault has an undo record and the parameter `pulse`. It is also reverted automatically if the node's
+    lease expires, that is, if the node has not heard from the cluster's leader for too long. A one-shot fault has the
+    parameter `every`. It has no undo record, and the lease does not apply to it.
     """
     parameters: ParametersClass
     summary: str
     symptom: Symptom = "other"
     """The symptom that users notice. Lists of faults are grouped by it."""
     needs: tuple[str, ...] = ()
-    """The capabilities that a node must have, by their names in `raftchaos.faults.runtime.capabilities`."""
+    """The capabilities that a node must have. `raftchaos.faults.runtime.capabilities` defines their names."""
     protocol: Literal["tcp", "http"] | None = None
     """The protocol that the proxied traffic must use, or None if the fault is not injected by a proxy."""
     revert_seconds: float
-    """The longest time that a revert takes. This plus `limits.REVERT_SLACK` must not exceed `limits.REVERT_BUDGET`."""
+    """The longest time that reverting the fault takes.
+
+    It must not exceed `limits.REVERT_BUDGET` minus `limits.REVERT_SLACK`.
+    """
     activity_phrase: str = "under the fault"
-    """The phrase that ends a sentence about the fault, as in "no request reached proxy web *while it was slowed*"."""
+    """A phrase that describes the time during which the fault was active, for use in messages.
+
+    An example is "while it was slowed", as in "no request reached proxy web while it was slowed".
+    """
     example: Mapping[str, Any] = field(default_factory=dict)
     """The smallest useful set of parameters, by their names in documents."""
 

@@ -1,10 +1,10 @@
 """The catalog of all built-in fault types, `FAULTS`.
 
-Each fault is declared in a module that is named after it. The catalog lists those modules, and imports one only when
-its entry is needed.
+Each fault type is declared in a module of the same name. The catalog lists those modules, and imports a module only
+when its entry is needed.
 
-The entries describe what documents may contain. The implementations are in `raftchaos.faults` and
-`raftchaos.proxy.faults`.
+The entries describe only how faults are written in experiment documents. The implementations are in `raftchaos.faults`
+and `raftchaos.proxy.faults`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 
 
 class _LazyCatalog(UserDict[str, FaultType]):
-    """A mapping that imports each fault's module on first access, because a document uses only a few faults."""
+    """A mapping that imports each fault's module on first access, because a document uses only a few faults.
+
+    Until then, the stored value is None.
+    """
 
     def __getitem__(self, name: str) -> FaultType:
         fault: FaultType | None = self.data[name]
@@ -31,4 +34,4 @@ class _LazyCatalog(UserDict[str, FaultType]):
 
 _FAULT_NAMES: Final = sorted([*PROXY_FAULTS, *host.HOST_FAULTS])
 FAULTS: Final = _LazyCatalog(dict.fromkeys(_FAULT_NAMES))  # type: ignore[arg-type]
-"""Every fault by its type, in alphabetical order."""
+"""The catalog entry of every fault type, keyed by the type's name, in alphabetical order."""

@@ -1,8 +1,9 @@
 """The fault parameters that can be read without knowing the type of the fault.
 
-The replicated state machine and the clients must handle faults whose parameter class they lack, such as those of a
-plug-in that is installed elsewhere. They read `CommonParameters`, which does not depend on the fault catalog, so that
-every peer derives the same values from the same log entry.
+The replicated state machine and the API clients must handle a fault even if its parameter class is unavailable. For
+example, the fault might belong to a plug-in that is installed only on another machine. Both therefore read
+`CommonParameters`, which does not depend on the fault catalog. This also ensures that every peer in the cluster derives
+the same values from the same log entry.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
     """The parameters that determine where and when a fault is active."""
 
     proxies: tuple[str, ...]
-    """The proxies that the parameter `proxy` names; empty if it is absent."""
+    """The names of the proxies listed in the parameter `proxy`; empty if that parameter is absent."""
     calls: str | None
     """The parameter `calls`: an external host. The fault affects the calls that pods make to this host."""
     match: dict[str, Any] | None
@@ -34,9 +35,9 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 
     @classmethod
     def decode(cls, parameters: Mapping[str, Any]) -> Self:
-        """Extract the common parameters from all parameters of a fault, given by their names in documents.
+        """Extract the common parameters from a fault's full parameters, which are keyed by their names in documents.
 
-        This never raises, because applying a log entry must not fail.
+        This never raises, because the state machine calls it while applying a log entry, which must not fail.
         """
         proxy = parameters.get("proxy")
         proxy_names = [proxy] if isinstance(proxy, str) else proxy
@@ -52,7 +53,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 def _decode_optional(value: object, expected_type: type[T]) -> T | None:
     """Convert a value to `expected_type`, or return None if it is absent or has another type.
 
-    Another type is not an error, because a plug-in may use the same parameter name for something else.
+    A value of another type is not an error, because a plug-in might use the same parameter name for something else.
     """
     if value is None:
         return None

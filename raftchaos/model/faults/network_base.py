@@ -1,4 +1,8 @@
-"""The shared parameters of the kernel-level network faults, which select a namespace, an interface and packets."""
+"""The shared parameters of the kernel-level network faults.
+
+These parameters select a network namespace, an interface, and the packets to affect. A *node* is the machine on which
+the fault is injected, and the *peer* is the raftchaos process on that machine.
+"""
 
 from __future__ import annotations
 
@@ -33,17 +37,19 @@ def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | 
     """Parse an IP address or a CIDR network. Return None for a host name.
 
     Raises:
-        ValueError: The text is none of these, or it has host bits or an IPv6 scope.
+        ValueError: The text is not an address, a network or a host name. This is also raised for a network with host
+            bits set, and for an address with an IPv6 scope ID.
     """
     if "/" not in text and _HOST_NAME.fullmatch(text):
         return None
-    # An IPv6 scope may contain any characters, and they would end up in the script that is passed to nft.
+    # An IPv6 scope ID can contain arbitrary characters, which would end up in the firewall script that `nft` runs.
     if "%" in text:
         raise ValueError("IPv6 scope IDs are not supported")
     return ipaddress.ip_network(text)
 
 
 def _validate_host(text: str) -> Violation | None:
+    """Check an address, network or host name. If a network has host bits set, suggest the two likely corrections."""
     with contextlib.suppress(ValueError):
         parse_network(text)
         return None
@@ -65,7 +71,7 @@ def _is_port(value: int | str) -> bool:
 
 
 def port_range(value: int | str) -> tuple[int, int]:
-    """Return the first and last port of a port or a port range, or (0, 0) if the value is neither."""
+    """Return a port or a port range as the pair (first, last), or (0, 0) if the value is neither."""
     if isinstance(value, int):
         return value, value
     match = _PORT_RANGE.fullmatch(value)
@@ -136,7 +142,10 @@ class NamespaceParameters(FaultParameters):
         return None
 
     def with_remote_hosts(self, addresses: list[str]) -> Self:
-        """Return a copy in which `remote_hosts` is replaced by `addresses`, the result of resolving the host names."""
+        """Return a copy in which `remote_hosts` is replaced by `addresses`, the result of resolving the host names.
+
+        This base class has no remote hosts to replace, so it returns itself.
+        """
         return self
 
 

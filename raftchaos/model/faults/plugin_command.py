@@ -1,4 +1,8 @@
-"""The type of a parameter that names an executable in the peer's plug-in folder, followed by its arguments."""
+"""`Command`, the type of a fault parameter that holds a command line.
+
+The first item is the file name of an executable, and the other items are its arguments. The executable must be in the
+plug-in folder of the *peer*, the raftchaos process that runs the command.
+"""
 
 from __future__ import annotations
 

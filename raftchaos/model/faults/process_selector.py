@@ -1,4 +1,4 @@
-"""The parameters with which faults select processes on a node, and the value types that host faults share."""
+"""The fault parameters that select processes on a node, and value types that several host-level faults share."""
 
 from __future__ import annotations
 
@@ -20,8 +20,9 @@ SELECTORS: Final = {
     "port": "port",
     "container": "container",
 }
-"""The fields that select processes, each with its name in documents."""
+"""The fields that select processes, each mapped to its name in experiment documents."""
 SELECTION_RULE: Final = "pidFile, name, commandLine, port or container, to select the processes"
+"""The text with which an error message asks for a missing process selector."""
 
 
 def _is_absolute_path(text: str) -> bool:
@@ -81,7 +82,7 @@ class ProcessSelection(Parameters):
 
     @classmethod
     def with_pod_defaults(cls, parameters: dict[str, Any]) -> dict[str, Any]:
-        """Select every process of the container, unless the parameters already select some."""
+        """Return the parameters for a fault in a pod. If they have no selector, add one that matches every process."""
         return parameters if parameters.keys() & SELECTORS.values() else {"name": "*", **parameters}
 
     @property
@@ -90,7 +91,7 @@ class ProcessSelection(Parameters):
         return any(getattr(self, name) is not None for name in SELECTORS)
 
     def label(self) -> str:
-        """Return the selection as it appears in the name of a target, such as `name=nginx,port=80`."""
+        """Return the selection as a short text for messages and target names, such as `name=nginx,port=80`."""
         selectors = ((document_name, getattr(self, name)) for name, document_name in SELECTORS.items())
         return ",".join(f"{name}={value}" for name, value in selectors if value is not None)
 

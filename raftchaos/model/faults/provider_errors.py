@@ -1,7 +1,7 @@
-"""Error responses in the formats of well-known API providers, according to their public documentation of 2026.
+"""Error responses in the formats of well-known API providers, according to their public documentation as of 2026.
 
 The providers' client libraries use the error types and codes to choose an exception, and to decide whether to retry.
-The message texts are raftchaos's own.
+The human-readable message is not imitated: it says that raftchaos injected the error.
 """
 
 from __future__ import annotations
@@ -57,6 +57,7 @@ _ERROR_CODES: Final = {
     ("stripe", 402): "card_declined",
     ("stripe", 429): "rate_limit",
 }
+"""The value of the error's `code` field, by provider and HTTP status."""
 
 _RATE_LIMIT_HEADERS: Final[Mapping[Provider, Mapping[str, str]]] = {
     "anthropic": {"anthropic-ratelimit-requests-limit": "50", "anthropic-ratelimit-requests-remaining": "0"},
@@ -75,7 +76,7 @@ class ProviderErrorResponse(NamedTuple):
 
 
 def provider_error_response(provider: Provider, status: int) -> ProviderErrorResponse:
-    """Return the response that a provider sends with a status from 400 to 599."""
+    """Return the response that a provider sends for an HTTP status, which must be between 400 and 599."""
     error_type = _ERROR_TYPES[provider].get(status) or _ERROR_TYPES[provider][status // 100 * 100]
     if provider == "s3":
         text = f"<Error><Code>{error_type}</Code><Message>{_MESSAGE}</Message><RequestId>raftchaos</RequestId></Error>"

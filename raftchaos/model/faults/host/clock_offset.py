@@ -1,4 +1,7 @@
-"""The `clock_offset` fault: a command runs with a clock that is ahead or behind."""
+"""The `clock_offset` fault: a command runs with a clock that is ahead or behind.
+
+The command is started by the *peer*, the raftchaos process on the target machine.
+"""
 
 from __future__ import annotations
 

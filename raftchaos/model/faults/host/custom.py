@@ -1,4 +1,8 @@
-"""The `custom` fault: one executable injects the fault and another reverts it. The peer's operator provides both."""
+"""The `custom` fault: one executable injects the fault, and another reverts it.
+
+Together, the two executables form a *plug-in*. It is provided by the operator of the *peer*, the raftchaos process on
+the target machine.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The `disk_fill` fault: a file system on the node runs low on space."""
+"""The `disk_fill` fault: a file system on the node runs low on space.
+
+A safety check named `selfHarm` protects the root file system, and those on which the *peer* (the raftchaos process on
+the node) keeps its data and logs. An experiment can *disarm* that check, that is, switch it off.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,7 @@ from raftchaos.model.schema.violations import MissingField, Violation
 _MAX_OPERATIONS_PER_SECOND: Final = 10_000_000
 
 Operations = Annotated[int, Meta(ge=1, le=_MAX_OPERATIONS_PER_SECOND)]
+"""A limit on disk operations per second."""
 
 IO_MAX_KEYS: Final = {
     "read_bytes_per_second": "rbps",
@@ -21,7 +22,7 @@ IO_MAX_KEYS: Final = {
     "read_operations_per_second": "riops",
     "write_operations_per_second": "wiops",
 }
-"""The key of each limit in the cgroup v2 file `io.max`."""
+"""A mapping from each rate-limit field to its key in the cgroup v2 file `io.max`."""
 
 
 class DiskThrottleParameters(RequiredProcessSelection):

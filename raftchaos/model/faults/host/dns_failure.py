@@ -29,7 +29,7 @@ class DnsFailureParameters(NamespaceParameters):
 
     @property
     def remote_hosts(self) -> list[str] | None:
-        """The name servers."""
+        """The name servers whose packets are affected; None for all."""
         return self.servers
 
     def with_remote_hosts(self, addresses: list[str]) -> Self:

@@ -1,4 +1,7 @@
-"""The `memory_pressure` fault: the node runs low on memory."""
+"""The `memory_pressure` fault: the node runs low on memory.
+
+The fault is injected by the *peer*, the raftchaos process on that node.
+"""
 
 from __future__ import annotations
 

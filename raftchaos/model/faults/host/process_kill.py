@@ -41,7 +41,7 @@ SIGNALS: Final = (
     "SIGPWR",
     "SIGSYS",
 )
-"""Every signal in signal(7) except those that stop a process, which would have to be continued afterward."""
+"""The signals in signal(7), except those that suspend a process, because nothing would resume it afterward."""
 _STOP_SIGNALS: Final = ("SIGSTOP", "SIGTSTP", "SIGTTIN", "SIGTTOU")
 
 

@@ -1,4 +1,7 @@
-"""The `process_restart` fault: a service is restarted by systemd or by a command that the operator allows."""
+"""The `process_restart` fault: a service is restarted by systemd or by a command.
+
+The command must be allowed by the operator of the *peer*, the raftchaos process on the target machine.
+"""
 
 from __future__ import annotations
 

@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 EXPLORE: Final = "explore"
 INTERNAL_FAULTS: Final = (EXPLORE,)
-"""The types that only raftchaos itself adds to a step. They are not in the catalog, so users cannot name them."""
+"""The fault types that only raftchaos itself adds to an experiment. They are hidden from the catalog of faults."""
 ALL_PROXY_FAULTS: Final = tuple(sorted(file.name for file in iter_modules(__path__)))
 """All fault types that proxies implement, including the internal ones."""
 PROXY_FAULTS: Final = tuple(name for name in ALL_PROXY_FAULTS if name not in INTERNAL_FAULTS)
-"""The proxy fault types that users can name in documents."""
+"""The proxy fault types that users can specify in experiment documents."""
 
 
 def proxy_fault_type(name: str) -> ProxyFaultType:

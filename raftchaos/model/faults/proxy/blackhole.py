@@ -26,7 +26,7 @@ class BlackholeParameters(ConnectionFaultParameters):
         "What happens to a connection when the fault ends. resume (the default): the held data is delivered, as when "
         "a network recovers; close: the connection is closed, and the held data is lost.",
     ] = "resume"
-    # The toxiproxy API sets "dropped", which discards the data instead of holding it.
+    # With "dropped", the data is discarded instead of held. Only raftchaos's toxiproxy-compatible API sets that value.
     data: Annotated[Literal["held", "dropped"], INTERNAL] = "held"
 
 

@@ -18,10 +18,12 @@ class ConnectionRefusedParameters(ConnectionFaultParameters):
     With `probability`, `match` or `sample`, the port stays open and the selected connections are reset.
     """
 
-    # If true, the port is closed immediately, so it remains unknown whether any client tried to connect.
+    # If true, the port is closed without waiting for the first client. It then remains unknown whether any client tried
+    # to connect.
     close_immediately: Annotated[bool, INTERNAL] = False
 
-    # In a pod, connections would bypass a proxy that stops listening. For pods, use `packet_reject` instead.
+    # In a pod, connections would bypass a proxy that stops listening, instead of being refused. For pods, use the
+    # `packet_reject` fault.
     supports_pods = False
 
 

@@ -1,9 +1,11 @@
 """The internal `explore` fault, which makes proxies take part in a search for weak spots.
 
 A *search* (or exploration) tries faults automatically to find *weak spots*, which are minimal sets of faults that break
-a service. The *entry*, the proxy in front of the service, adds a *trial token* to requests: a header value that says
-which faults the request should get. The proxies inject the faults that the token names. `spec.explore` resolves to this
-fault; documents cannot name it directly.
+a service. The *entry* is the proxy in front of the service. It adds a *trial token* to requests: a header value that
+says which faults the request should get. The other proxies then inject those faults.
+
+An experiment document cannot specify this fault directly. raftchaos generates it from the document's `spec.explore`
+section.
 
 This module also defines which fault types a search can use as *candidates*, the faults that it tries. A candidate is
 either injected into single requests, or is a *global fault*, which affects all requests while it is active.
@@ -20,7 +22,7 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 from raftchaos.records.record import from_plain
 
 PER_REQUEST_TYPES: Final = ("blackhole", "grpc", "http_abort", "http_error", "http_modify", "latency", "reset_peer")
-"""The types that a trial token can name, because they can be injected into a single request or gRPC call."""
+"""The fault types that can be injected into a single request or gRPC call, and so can appear in a trial token."""
 GLOBAL_FAULT_TYPES: Final = (
     *PER_REQUEST_TYPES,
     *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mysql_error"),
@@ -28,7 +30,7 @@ GLOBAL_FAULT_TYPES: Final = (
 )
 """The types that can be global faults. This excludes the types that act before a connection is established."""
 BYTE_STREAM_TYPES: Final = ("blackhole", "latency", "reset_peer")
-"""The types that act on the byte stream. As global faults, they also affect gRPC calls."""
+"""The fault types that act on the byte stream. As global faults, they affect gRPC calls without any translation."""
 _SELECTING_PARAMETERS: Final = ("proxy", "calls", "match", "sample", "pulse")
 """The parameters that select traffic. A candidate must not set them, because the search makes that selection."""
 
@@ -74,7 +76,11 @@ class ExploreParameters(ProxyParameters):
         return from_plain(self.exploration, Exploration)
 
     def target_proxies(self, available: list[str]) -> list[str]:
-        """Return the proxies that `proxy` names, or else the `available` proxies that the exploration involves."""
+        """Return the names of the proxies that get this fault.
+
+        If the parameter `proxy` is set, return its names. Otherwise, return each proxy in `available` that is the
+        exploration's entry or has a candidate.
+        """
         if self.proxy is not None:
             return list(self.proxy)
         exploration = self.decode_exploration()

@@ -31,8 +31,9 @@ StatusName = Literal[
 ]
 """The gRPC error statuses in numeric order, starting at 1. Status 0, OK, is not an error."""
 HTTP_STATUSES: Final = (200, 499, 500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401)
-"""The HTTP equivalent of each gRPC status, indexed by its number (google/rpc/code.proto)."""
+"""The equivalent HTTP status for each gRPC status, indexed by gRPC status number (see google/rpc/code.proto)."""
 DEFAULT_DELAY_MS: Final = 1000.0
+"""The delay that applies if `action` is `delay` and `delay_ms` is omitted."""
 _EXPECTED_STATUS = ErrorMessage("a gRPC error status code, such as UNAVAILABLE or 14")
 
 

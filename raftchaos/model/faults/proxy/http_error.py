@@ -79,7 +79,7 @@ class HttpErrorParameters(RequestFaultParameters):
 
     @classmethod
     def normalize(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Fill in the default status and content type, so that `statusCode` or `statusCodes` is always present."""
+        """Fill in the default status code if none is given, and the JSON content type for a dict or list body."""
         if given.get("statusCode") is None and given.get("statusCodes") is None:
             given = {**given, "statusCode": DEFAULT_STATUS_CODE}
         if isinstance(given.get("body"), dict | list):
@@ -97,7 +97,11 @@ class HttpErrorParameters(RequestFaultParameters):
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Merge the parameters. If a step sets `statusCode` or `statusCodes`, drop both from the scenario."""
+        """Return `defaults` updated with `overrides`.
+
+        `statusCode` and `statusCodes` are mutually exclusive. If `overrides` sets either, both are dropped from
+        `defaults`.
+        """
         status_fields = {"statusCode", "statusCodes"}
         if status_fields & overrides.keys():
             defaults = {key: value for key, value in defaults.items() if key not in status_fields}

@@ -101,7 +101,7 @@ class KafkaErrorParameters(ConnectionFaultParameters):
 
     @classmethod
     def normalize(cls, given: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Convert the error name to lowercase, because users copy it in uppercase from Kafka's logs."""
+        """Convert the error name to lowercase, because users copy it from Kafka's logs, where it is in uppercase."""
         given = super().normalize(given)
         return {**given, "error": given["error"].lower()} if isinstance(given.get("error"), str) else given
 

@@ -85,10 +85,10 @@ class LatencyParameters(ConnectionOrRequestParameters):
 
     @classmethod
     def merge(cls, defaults: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-        """Merge the parameters.
+        """Return `defaults` updated with `overrides`.
 
-        The delay has two forms: measured quantiles, or a parametric distribution. If a step uses one form, the
-        scenario's parameters of the other form are dropped.
+        A delay can be specified in two forms: as measured quantiles, or as a parametric distribution. If `overrides`
+        uses one form, the parameters of the other form are dropped from `defaults`.
         """
         measured_form = {"quantiles"}
         parametric_form = {"latencyMs", "jitterMs", "distribution"}

@@ -19,22 +19,25 @@ _CLIENT_SIDE_ERRORS: Final = {
     "2006": "reset_peer",
     "2013": "reset_peer",
 }
-"""The error numbers that clients generate when a connection fails, each with the fault type that causes it."""
+"""The error numbers that clients generate when a connection fails, each mapped to the fault that provokes the error."""
 
 
 def _to_error_name(name_or_number: object) -> object:
-    """Replace a known error number with its name. Raise `ValueError` for an error that no server sends."""
-    if fault := _CLIENT_SIDE_ERRORS.get(str(name_or_number)):
-        raise ValueError(f"an error that a server sends; clients generate this one themselves: use the fault {fault}")
+    """Replace a known error number with its name. Raise `ValueError` for an error that only clients generate."""
+    if suggested_fault_type := _CLIENT_SIDE_ERRORS.get(str(name_or_number)):
+        raise ValueError(
+            f"an error that a server sends; clients generate this one themselves: use the fault {suggested_fault_type}"
+        )
     return _NAMES_BY_NUMBER.get(str(name_or_number), name_or_number)
 
 
 class MySqlErrorParameters(StatementFaultParameters):
-    """Rejects statements as a MySQL or MariaDB server in the given state would.
+    """Rejects statements with the given error, as a MySQL or MariaDB server would.
 
     With the error `read_only`, queries for the variable `read_only` also report that the server is a read-only replica.
-    Connections that use compression, or TLS that the proxy does not terminate (`proxy add --tls`), pass unchanged and
-    make the verdict inconclusive.
+
+    The proxy cannot read connections that use compression. Nor can it read TLS connections, unless it terminates TLS
+    (`proxy add --tls`). Unreadable connections pass unchanged, and make the experiment's verdict inconclusive.
     """
 
     error: Annotated[

@@ -12,7 +12,7 @@ RedisErrorName = Annotated[
     Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"],
     Shorthand(lambda name: name.lower() if isinstance(name, str) else name),
 ]
-"""The first word of the error reply, in any letter case."""
+"""The first word of a Redis error reply, such as READONLY. Users can write it in uppercase or lowercase."""
 
 
 class CommandMatch(ConnectionMatch):
@@ -27,10 +27,10 @@ class CommandMatch(ConnectionMatch):
 
 
 class RedisErrorParameters(ConnectionFaultParameters):
-    """Rejects commands as a Redis server in the given state would. The server never sees these commands.
+    """Rejects commands as Redis would in the state that `error` names. The real server never sees these commands.
 
-    INFO, ROLE, HELLO and CLUSTER INFO also report that state, unless `match` or `probability` selects only some
-    commands. The proxy cannot see what a script writes; to reject scripts, name EVAL and EVALSHA in `match`.
+    The replies to INFO, ROLE, HELLO and CLUSTER INFO also report that state, unless `match` or `probability` selects
+    only some commands. The proxy cannot see what a script writes; to reject scripts, list EVAL and EVALSHA in `match`.
     """
 
     error: Annotated[
