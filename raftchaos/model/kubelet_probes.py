@@ -1,4 +1,7 @@
-"""The kubelet's liveness and readiness probes, described so that a proxy at a pod's port can recognize them."""
+"""Descriptions of the kubelet's liveness and readiness probes.
+
+A proxy in front of a pod uses them to recognize the kubelet's requests.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +10,11 @@ from typing import Final
 from raftchaos.records.record import Count, Record
 
 KUBELET_USER_AGENT: Final = "kube-probe/"
-"""The prefix of the kubelet's User-Agent, unless the pod's probe sets another one."""
+"""The default prefix of the kubelet's User-Agent header. A pod's probe can override the header."""
 GRPC_HEALTH_PATH: Final = "/grpc.health.v1.Health/Check"
 
 KUBELET_PROBES_SAFETY_NET: Final = "kubeletProbes"
-"""The name of the safety check that exempts the kubelet's requests from proxy faults."""
+"""The name of the safeguard that exempts the kubelet's requests from proxy faults."""
 
 
 class KubeletProbe(Record, frozen=True, array_like=True):
@@ -23,4 +26,4 @@ class KubeletProbe(Record, frozen=True, array_like=True):
     agent: str = KUBELET_USER_AGENT
     """The prefix of the request's User-Agent."""
     tls: bool = False
-    """Whether the request is encrypted, so that only the pod can read it."""
+    """Whether the request uses TLS, in which case the proxy cannot read it."""

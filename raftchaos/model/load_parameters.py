@@ -54,6 +54,7 @@ class LoadParameters(SpecModel):
     ] = None
 
     def validate(self) -> Violation | None:
+        """Return the first conflict between the fields, or None. A conflict's text says what was expected instead."""
         if (self.url is None) == (self.address is None):
             return FieldConflict("either url or address")
         has_http_fields = self.method != "GET" or self.headers or self.body is not None

@@ -1,7 +1,10 @@
 """The entry points that parse and validate documents, and resolve them into experiments.
 
-This module reads no files. Callers use `check_size` first, so that a huge file is rejected without being read. Every
-`InvalidDocument` that is raised here lists all problems at once, each with its file, path and line.
+A *document* is an experiment (`ChaosOrchestration`) or a *scenario* (`ChaosScenario`), a named group of faults that
+steps can refer to. To *resolve* an experiment is to look up its scenarios and fill in its defaults.
+
+This module reads no files. Callers should call `check_size` before reading a file, so that a huge file is never loaded.
+Every `InvalidDocument` that is raised here lists all problems at once, each with its file, field path and line.
 """
 
 from __future__ import annotations
@@ -47,6 +50,7 @@ _NO_OVERRIDES: Final = VariableOverrides()
 _REDACTED_VIOLATION: Final = InvalidValue("a different value (pass it with --set to see the details)")
 """The replacement for a violation whose details could reveal the value of an environment variable."""
 _ENVIRONMENT_REFERENCE: Final = rf"{FROM_ENVIRONMENT_KEY}\W+(\w+)"
+"""The pattern for `fromEnvironment: NAME` in a document's text. Its group captures the variable's name."""
 
 
 def check_size(size: int, source: str) -> None:
@@ -78,8 +82,9 @@ def load_files(
     problems = Problems()
     documents = _load_and_validate(files, overrides, problems)
     if problems.recorded and overrides.environment:
-        # Load again with placeholders for the environment's values. If a problem differs between the two
-        # loads, it depends on one of those values, so any part of its message may reveal a secret.
+        # Environment variables may hold secrets, so error messages must not reveal their values. Load the files again
+        # with a placeholder for each value. A problem that differs between the two loads depends on a real value, and
+        # is redacted. That includes its `found` field, which describes the invalid value.
         problems_with_placeholders = Problems()
         _load_and_validate(
             files,
@@ -88,14 +93,14 @@ def load_files(
         )
         referenced_variables = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
         used_variables = sorted(referenced_variables & overrides.environment.keys())
-        description = "a value from " + ", ".join(f"${name}" for name in used_variables)
+        redacted_value = "a value from " + ", ".join(f"${name}" for name in used_variables)
         safe_violations = {(problem.path, problem.violation) for problem in problems_with_placeholders.recorded}
         for index, problem in enumerate(problems.recorded):
             if problem not in problems_with_placeholders.recorded:
                 violation = (
                     problem.violation if (problem.path, problem.violation) in safe_violations else _REDACTED_VIOLATION
                 )
-                problems.recorded[index] = replace(problem, found=description, violation=violation, suggestion=None)
+                problems.recorded[index] = replace(problem, found=redacted_value, violation=violation, suggestion=None)
     problems.raise_if_any()
     return documents
 
@@ -168,7 +173,7 @@ class ScheduleRequest(NamedTuple):
     policy: ConcurrencyPolicy
 
     def to_schedule(self, orchestration: ResolvedOrchestration) -> Schedule:
-        """Return the schedule as the cluster stores it. Its next due time is not set yet."""
+        """Return the `Schedule` record that the cluster stores. The record's next due time is not set yet."""
         spec = self.schedule
         starting_deadline = spec.starting_deadline_seconds
         history_limit = spec.history_limit
@@ -184,7 +189,7 @@ class ScheduleRequest(NamedTuple):
 
 
 def parse_schedule(document: object) -> ScheduleRequest | None:
-    """Return the schedule of a document that `parse_submission` has accepted, or None if it runs immediately."""
+    """Return the schedule of a document that `parse_submission` has accepted, or None if it has no schedule."""
     if not isinstance(document, Mapping) or "schedule" not in document["spec"]:
         return None
     valid_document = check_structure(document, Origin(""), Problems())
@@ -208,7 +213,11 @@ def check_scenario(document: object, source: str) -> None:
 
 
 def _parse_document(data: object, origin: Origin, problems: Problems, prefix: Path, *kinds: str) -> Document | None:
-    """Validate the structure of a submitted document, which must be of one of the given kinds."""
+    """Validate the structure of a submitted document, which must be of one of the given kinds.
+
+    `prefix` is prepended to the field path of each problem. If the kind is wrong, the error names only the first of
+    `kinds` as the expected one.
+    """
     if _is_too_deep(data):
         problems.add(
             origin,
@@ -228,7 +237,7 @@ def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | No
     if isinstance(text, str):
         return text.removeprefix("\ufeff")
     try:
-        # The codec "utf-8-sig" would strip the byte order mark too, but a sandboxed process cannot import it.
+        # Strip the byte order mark by hand, because a sandboxed process cannot import the "utf-8-sig" codec.
         return text.decode().removeprefix("\ufeff")
     except UnicodeDecodeError as error:
         line = text.count(b"\n", 0, error.start) + 1
@@ -238,7 +247,10 @@ def _decode_text(text: str | bytes, source: str, problems: Problems) -> str | No
 
 
 def _is_too_deep(data: object) -> bool:
-    """Return whether data exceeds the nesting limit. It iterates, because recursion could overflow the stack."""
+    """Return whether `data` exceeds the nesting limit.
+
+    The traversal is iterative, because recursion could overflow the stack.
+    """
     level = [data]
     for _ in range(limits.MAX_DOCUMENT_DEPTH + 1):
         level = [

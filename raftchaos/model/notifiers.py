@@ -4,8 +4,8 @@
       - {name: pager, type: webhook, url: "https://example.com/hooks/chaos", secret-file: /etc/raftchaos/pager.secret}
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
-With `only: failures`, a receiver is not notified of tasks whose verdict is passed or observed. A Slack URL is itself a
-secret, so it is read from a file, like a webhook's secret key. Both files are read at startup.
+With `only: failures`, a receiver is not notified of tasks whose verdict is `passed` or `observed`. A Slack URL is
+a secret, so it is read from a file, as is a webhook's secret key. Both files are read at startup.
 """
 
 from __future__ import annotations
@@ -44,16 +44,17 @@ _LOOPBACK: Final = re.compile(r"127\.\d+\.\d+\.\d+|localhost|::1")
 
 @dataclass(frozen=True, slots=True)
 class NotifierSettings:
-    """The settings of one receiver. A receiver has the same name on every peer."""
+    """The settings of one receiver."""
 
     name: str
+    """The receiver's name, which is the same in the configuration of every peer."""
     type: str
     url: str
     """The receiver's URL, or "" if it is read from `file`."""
     file: str
-    """The path of the file with the webhook's secret key or the Slack URL."""
+    """The path of the file that contains the webhook's secret key or the Slack URL."""
     only_failures: bool = False
-    """Whether tasks with the verdict passed or observed are left out."""
+    """Whether to skip notifications for tasks whose verdict is `passed` or `observed`."""
 
 
 def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, ...]:
@@ -94,6 +95,7 @@ def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
             problems.add(origin, (*path, _ONLY_KEY), format_value(entry[_ONLY_KEY]), NotAChoice((_FAILURES,)))
         for key in required_keys:
             if violation := _validate_field(key, entry.get(key)):
+                # A URL may contain a secret, so the error message does not quote it.
                 problems.add(origin, (*path, key), "a URL" if "url" in key else format_value(entry.get(key)), violation)
         if entry.get("name") in used_names:
             problems.add(origin, (*path, "name"), f"{entry['name']} again", DuplicateName("each name once"))

@@ -6,7 +6,10 @@ from msgspec import Struct
 
 
 class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
-    """Counters of one proxy since its process started. "Up" is from the client to the service."""
+    """Counters of one proxy since its process started.
+
+    "Up" is the direction from the client to the service, and "down" is the reverse.
+    """
 
     connections: int = 0
     """Connections that were accepted."""
@@ -26,7 +29,7 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     upstream_errors: int = 0
     """Failed attempts to connect to the service."""
     tls: int = 0
-    """Connections that are encrypted with TLS from client to service, so that the proxy cannot see their requests."""
+    """Connections with end-to-end TLS between client and service. The proxy cannot see their requests."""
     distrusted: int = 0
     """TLS handshakes that a client aborted because it rejected the proxy's certificate."""
     unread: int = 0

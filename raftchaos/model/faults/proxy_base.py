@@ -1,7 +1,7 @@
 """The shared parameters of the proxy faults, which select the connections and requests that a fault affects.
 
 A *matcher* (`match`) selects traffic by its properties. A *sample* selects a stable percentage of the users, and leaves
-the others as a control group. `probability` then selects a random share of what remains.
+the others as a control group. `probability` then selects a random share of the traffic that both have selected.
 """
 
 from __future__ import annotations
@@ -149,12 +149,13 @@ class ProxyParameters(FaultParameters):
         "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
         "clients form the control group.",
     ] = None
-    # The toxiproxy API sets this, so that its faults apply in the order of their creation.
+    # The position of this fault among the faults of a proxy. The toxiproxy-compatible API sets it, so that faults
+    # created through that API apply in the order of their creation.
     order: Annotated[int, INTERNAL] = 0
 
     @property
     def needs_issued_certificate(self) -> bool:
-        """Whether the proxies must terminate TLS with certificates that the peer has issued."""
+        """Whether the proxies must terminate TLS with certificates that raftchaos itself has issued."""
         return False
 
     def target_proxies(self, available: list[str]) -> list[str]:
@@ -240,4 +241,6 @@ class ProxyFaultType(FaultType, frozen=True, kw_only=True):
     protocol: Literal["tcp", "http"]
     kind: Literal["continuous"] = "continuous"
     needs: tuple[str, ...] = ("proxy",)
+    """The capabilities that a node must have to inject the fault."""
     revert_seconds: float = 0.5
+    """The maximum time needed to revert the fault."""

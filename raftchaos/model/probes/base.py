@@ -1,7 +1,7 @@
 """The value types and base classes that all probe types share, and `ProbeType`, their catalog entry.
 
-A *probe* is a repeated check of a service's health. A *polled* probe runs at an interval, as opposed to evaluating
-existing traffic.
+A *probe* is a repeated check of a service's health. A *polled* probe runs its own check at an interval, instead of
+evaluating existing traffic. A *peer* is a running raftchaos instance; user-facing text also calls it a *node*.
 """
 
 from __future__ import annotations
@@ -57,14 +57,17 @@ def _is_absolute_path(text: str) -> bool:
 
 
 class ConnectsTo(NamedTuple):
-    """An annotation for types whose values make a peer connect to a host. Each such host needs authorization."""
+    """An annotation for types whose values name a host that a peer will connect to.
+
+    `find_hosts` collects these hosts, so that the connections to them can be authorized.
+    """
 
     extract_host: Callable[[str], str]
     """A function that takes a value and returns the host in it."""
 
 
 def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
-    """Yield every host to which a value makes a peer connect, searching nested values too.
+    """Yield the host from every value whose type is annotated with `ConnectsTo`, searching nested values too.
 
     Args:
         annotation: The declared type of the value.
@@ -89,8 +92,8 @@ def find_hosts(annotation: Any, value: Any) -> Iterator[str]:
 
 
 def _host_of_url(url: str) -> str:
-    # Use yarl, because peers connect to the host that yarl finds in the URL. The import is deferred, because only peers
-    # call this function.
+    # Parse the URL with yarl, as peers do when they connect, so that the authorized host is the one they connect to.
+    # The import is deferred, because only peers call this function.
     from yarl import URL
 
     return URL(url).raw_host or ""
@@ -197,6 +200,7 @@ class MonitoringServerParameters(WebParameters):
     def validate(self) -> Violation | None:
         if violation := super().validate():
             return violation
+        # A ? or # would turn the appended API path into a query or fragment, so the request could go to any path.
         if "?" in self.url or "#" in self.url:
             return InvalidValue("a url without ? and #: the path and query of the request are appended to it")
         return None
@@ -241,4 +245,7 @@ class ProbeType(NamedTuple):
     example: Mapping[str, Any]
     """The `parameters` and `expect` of a valid probe."""
     found_description: str = ""
-    """A description of the number that step conditions can read as `probes.NAME.found`, or "" if there is none."""
+    """A description of the numeric result that the probe exposes, or "" if it exposes none.
+
+    The condition of an experiment's step can read that result as `probes.NAME.found`.
+    """

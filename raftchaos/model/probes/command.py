@@ -1,4 +1,4 @@
-"""The `command` probe, which runs an executable that the peer's operator has allowed."""
+"""The `command` probe, which runs an executable that the operator has placed in the peer's `--plugins` folder."""
 
 from __future__ import annotations
 
@@ -39,7 +39,12 @@ class CommandExpected(PolledExpected):
 
 
 def weak_check_warning(command: Sequence[str], *, reads_output: bool) -> str | None:
-    """Return a warning if the command is known to succeed even when its service is unusable, or else None."""
+    """Return a warning if the command is known to succeed even when its service is unusable, or else None.
+
+    Args:
+        command: The executable's name, followed by its arguments.
+        reads_output: Whether the probe checks the command's output as well as its exit code.
+    """
     if command[0] == "pg_isready":
         return "pg_isready succeeds even when logins fail: run a query with psql"
     if command[0] in ("redis-cli", "valkey-cli") and command[-1].lower() == "ping" and not reads_output:

@@ -1,4 +1,4 @@
-"""The `health` probe, which checks the health score of nodes."""
+"""The `health` probe, which checks the health score (0 to 100) that raftchaos computes for each node."""
 
 from __future__ import annotations
 

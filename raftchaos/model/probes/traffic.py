@@ -1,6 +1,7 @@
-"""The `traffic` probe, which evaluates the requests that the proxies relay. It sends none of its own.
+"""The `traffic` probe, which evaluates existing requests instead of sending its own.
 
-A *load* is a stream of requests that raftchaos itself sends to a service, as declared in `spec.load`.
+It evaluates either the requests that the proxies relay or the requests of a *load*. A load is a stream of requests that
+raftchaos generates independently of any probe, as declared in `spec.load`.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
 """Reasons that state what was measured for an assertion, or why nothing could be measured.
 
-The classes are grouped by the document field that declares the assertion. An *answer* is the result of one check by a
-probe, and a probe *holds* while its answers are good. A *load* is traffic that raftchaos generates. A *ledger* is the
-write audit of a load, which checks that confirmed writes can still be read after the faults. Each sending node records
-its writes in a *write log*, and later compares that log with the service's data store.
+A *reason* is a record that explains part of an experiment's verdict. The classes are grouped by the field of the
+experiment document that declares the assertion.
+
+An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. A *load* is traffic
+that raftchaos generates. The *write audit* of a load, called `Ledger` in class names, checks that confirmed writes can
+still be read after the faults. Each sending node records its writes in a *write log*, and later compares that log with
+the service's data store.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 
 
 class GoodAnswerShare(BaseReason, frozen=True):
-    """The share of good answers under faults."""
+    """The share of a probe's answers that were good while faults were active."""
 
     probe: str
     total: int
@@ -25,7 +28,7 @@ class GoodAnswerShare(BaseReason, frozen=True):
 
 
 class NoAnswersDuringFaults(BaseReason, frozen=True):
-    """The probe had no answers under faults."""
+    """The probe had no answers while faults were active."""
 
     probe: str
 
@@ -34,7 +37,7 @@ class NoAnswersDuringFaults(BaseReason, frozen=True):
 
 
 class ProbeRecovered(BaseReason, frozen=True):
-    """The time from the end of the last fault until the probe held again."""
+    """The time from the end of the last fault until the probe's answers were good again."""
 
     probe: str
     after_seconds: float
@@ -42,14 +45,14 @@ class ProbeRecovered(BaseReason, frozen=True):
 
 
 class ProbeHealthyAtOnce(BaseReason, frozen=True):
-    """The probe held from its first answer after the last fault."""
+    """The probe's answers were good from the first check after the last fault."""
 
     probe: str
     limit_seconds: float
 
 
 class ProbeStillFailing(BaseReason, frozen=True):
-    """The probe did not hold again after the last fault."""
+    """The probe was still failing after the last fault, and did not recover."""
 
     probe: str
     limit_seconds: float
@@ -61,11 +64,11 @@ class RecoveryTimeUnknown(BaseReason, frozen=True):
     probe: str
 
 
-# ---- detectsWithinSeconds
+# ---- detectsWithinSeconds. A probe detects a fault by failing.
 
 
 class FaultDetected(BaseReason, frozen=True):
-    """The time from the first fault until the probe raised its alarm."""
+    """The time from the start of the first fault until the probe failed."""
 
     probe: str
     after_seconds: float
@@ -73,14 +76,14 @@ class FaultDetected(BaseReason, frozen=True):
 
 
 class FaultNotDetected(BaseReason, frozen=True):
-    """The probe never raised its alarm."""
+    """The probe never failed, so it did not detect the faults."""
 
     probe: str
     limit_seconds: float
 
 
 class AlarmBeforeFaults(BaseReason, frozen=True):
-    """The probe had raised its alarm before the first fault."""
+    """The probe was already failing before the first fault."""
 
     probe: str
 
@@ -121,22 +124,23 @@ class NoBaselineRate(BaseReason, frozen=True):
     """The usual request rate of a proxy was unknown when the first fault began."""
 
     shortage: TooFewBaselineRequests
+    """The number of requests and seconds observed before the fault, and the minimum required of each."""
 
 
 class NoRateDuringFaults(BaseReason, frozen=True):
-    """A proxy reported no request counts under faults."""
+    """A proxy reported no request counts while faults were active."""
 
     proxy: str
 
 
 class RequestsNotCountable(BaseReason, frozen=True):
-    """A proxy relays no HTTP, so it cannot count requests."""
+    """A proxy's traffic is not HTTP, so the proxy cannot count requests."""
 
     proxy: str
 
 
 class RetryAmplification(BaseReason, frozen=True):
-    """The factor by which the request rate grew under faults."""
+    """The factor by which the request rate grew while faults were active."""
 
     proxy: str
     factor: float
@@ -146,7 +150,7 @@ class RetryAmplification(BaseReason, frozen=True):
 
 
 class BaselineRateTooLow(BaseReason, frozen=True):
-    """Requests were too rare to tell an open circuit breaker from a chance pause."""
+    """The request rate before the faults was too low to distinguish an open circuit breaker from a random pause."""
 
     proxy: str
     rate_before: float
@@ -169,7 +173,7 @@ class RequestsContinued(BaseReason, frozen=True):
 
 
 class FaultsTooShortForBreaker(BaseReason, frozen=True):
-    """The faults ended before the time limit for the circuit breaker to open had passed."""
+    """The faults ended while the circuit breaker still had time to open."""
 
     proxy: str
     rate_during: float
@@ -228,11 +232,13 @@ class WritesVerified(BaseReason, frozen=True):
     load: str
     confirmed: int
     failed: int
+    """The number of writes that the service did not confirm."""
     failed_but_stored: int
     complete: bool
     """False if some write logs were not compared, in which case the defect counts are lower bounds."""
     lost: DefectiveWrites | None = None
     doubled: DefectiveWrites | None = None
+    """The writes that were stored more than once."""
     out_of_order: DefectiveWrites | None = None
 
 
@@ -252,7 +258,7 @@ class LedgerComparisonFailed(BaseReason, frozen=True):
 
 
 class LedgerLost(BaseReason, frozen=True):
-    """A node that sent writes was lost together with its write log."""
+    """A node that sent writes became unavailable, and its write log was lost with it."""
 
     load: str
 

@@ -43,15 +43,17 @@ class BaseReason(Record, frozen=True, array_like=True, tag=_code_for_class):
         return _fields_as_json(self)
 
     def probe_names(self) -> tuple[str, ...]:
-        """Return the names of the probes that this reason, or a reason nested in it, is about."""
+        """Return the names of all probes mentioned in this reason and in its nested reasons."""
         return tuple(dict.fromkeys(_probe_names(self)))
 
 
 class Abridged(BaseReason, frozen=True):
-    """A stand-in for a reason that is too large for the replicated state. It keeps the code and a probe."""
+    """A stand-in for a reason that is too large to store in the cluster's replicated state."""
 
     original_code: str
+    """The `code` of the replaced reason."""
     probes: tuple[str, ...] = ()
+    """The name of the first probe that the replaced reason mentions, or an empty tuple if it mentions none."""
 
 
 def _fields_as_json(struct: msgspec.Struct) -> dict[str, Any]:

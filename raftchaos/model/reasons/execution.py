@@ -1,8 +1,9 @@
-"""Reasons that state how the steps of a task went, and who or what ended the task.
+"""Reasons that describe the execution of a task's steps, and who or what ended the task.
 
-A *task* is an accepted experiment, and a *run* is one of its steps on one node. A *one-shot* fault, such as killing a
-process, is over at once. A *hook* is a call to an external system at the start or end of a task. A field called
-`run_reason` says why a run ended: a keyword such as `nodeFailed`, or an error message from the node.
+A *reason* is a record that explains part of a task's verdict. A *task* is an accepted experiment, and a *run* is one of
+its steps on one node. A *one-shot* fault, such as killing a process, has no duration. A *hook* is a call to an external
+system at the start or end of a task. A field called `run_reason` says why a run ended: a keyword such as `nodeFailed`,
+or an error message from the node.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
 """The resource that a fault consumes."""
 StepOutcome = Literal["failed", "lost", "notRun"]
-"""The way in which a step did not succeed."""
+"""The outcome of an unsuccessful step."""
 
 
 # ---- Failures
@@ -27,11 +28,11 @@ class StepFailed(BaseReason, frozen=True):
 
     step: str
     node: str
-    """The name of the node, or an empty string if no node took the run."""
+    """The name of the node, or an empty string if the step ran on no node."""
     outcome: StepOutcome
     run_reason: str
     may_have_happened: bool = False
-    """Whether the step's one-shot fault may have been injected nevertheless."""
+    """Whether the step's one-shot fault may have been injected even though the step failed."""
 
 
 class FaultNotReverted(BaseReason, frozen=True):
@@ -106,11 +107,11 @@ class ConnectionsUnreadable(BaseReason, frozen=True):
     """A fault did not affect some connections, because the proxy could not read their protocol."""
 
     counts: dict[str, int]
-    """The number of connections, by the name of the effect counter that gives the cause."""
+    """The number of unreadable connections for each cause. The keys are counter names, such as `unread_tls`."""
 
 
 class FaultFellShort(BaseReason, frozen=True):
-    """A fault did clearly less than the experiment asked for."""
+    """A fault had a much smaller effect than the experiment requested."""
 
     fault: str
     step: str
@@ -140,9 +141,10 @@ class DeadlinePassed(BaseReason, frozen=True):
 
 
 class HealthNeverEstablished(BaseReason, frozen=True):
-    """The task was still waiting for the service to be seen healthy."""
+    """The task was still waiting for its probes to show that the service is healthy."""
 
     obstacle: SteadyStateReason
+    """The reason why the service was not considered healthy."""
 
 
 class NeverApproved(BaseReason, frozen=True):
@@ -150,7 +152,7 @@ class NeverApproved(BaseReason, frozen=True):
 
 
 class RunUnfinished(BaseReason, frozen=True):
-    """The task was still waiting for a run."""
+    """The task was still waiting for a run to end."""
 
     run: str
     status: str
@@ -158,25 +160,25 @@ class RunUnfinished(BaseReason, frozen=True):
 
 
 class CancelRequested(BaseReason, frozen=True):
-    """A caller cancelled the task."""
+    """A user or program canceled the task."""
 
     message: str = ""
 
 
 class HaltRequested(BaseReason, frozen=True):
-    """A caller halted the cluster, which is an emergency stop of all experiments."""
+    """A user or program halted the cluster. A halt is an emergency stop of all experiments."""
 
     message: str = ""
 
 
 class SubmitterTokenRevoked(BaseReason, frozen=True):
-    """The token with which the task was submitted was revoked."""
+    """The API token used to submit the task was revoked."""
 
     submitter: str
 
 
 class ReplacedBySchedule(BaseReason, frozen=True):
-    """A newer task replaced this one, because its schedule has the concurrency policy `Replace` and was due again."""
+    """The task's schedule started a newer task, which replaced this one under the concurrency policy `Replace`."""
 
 
 class RestoredFromBackup(BaseReason, frozen=True):
@@ -194,7 +196,7 @@ EarlyEnd = (
     | ReplacedBySchedule
     | RestoredFromBackup
 )
-"""Any reason for ending a task early that is not about its service or its faults."""
+"""Any reason for an early end that is unrelated to the task's service and faults."""
 
 
 # ---- Context
@@ -208,10 +210,11 @@ class RolloutPosition(BaseReason, frozen=True):
     stages: int
     """The total number of stages."""
     nodes: int
+    """The number of target nodes in this stage."""
 
 
 class ContinuedWithoutNodes(BaseReason, frozen=True):
-    """Nodes were lost in steps that have `continueOnFailure`."""
+    """The task continued after losing nodes, because the affected steps set `continueOnFailure`."""
 
     nodes: NameSample
 
@@ -221,12 +224,13 @@ class BreakingPoint(BaseReason, frozen=True):
 
     step: str
     parameter: str
+    """The name of the fault parameter that the search varied."""
     survives: float | None = None
     """The highest value that the service survived."""
     breaks: float | None = None
     """The lowest value that broke the service."""
     unclear: float | None = None
-    """A value with an unclear result, at which the search ended."""
+    """The value at which the search stopped because the result was inconclusive."""
 
 
 ExecutionReason = (

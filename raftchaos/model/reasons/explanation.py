@@ -13,7 +13,7 @@ AnyReason = ExperimentReason | SearchReason
 
 
 class Explanation(Record, frozen=True, array_like=True):
-    """The reasons for the verdict of a task, or for ending it early. The main reason comes first."""
+    """The reasons for a task's verdict or for its early end. The main reason comes first."""
 
     category: ReasonCategory | None = None
     reasons: tuple[AnyReason, ...] = ()
@@ -24,5 +24,5 @@ class Explanation(Record, frozen=True, array_like=True):
         return cls(category, tuple(reason for reason in reasons if reason is not None))
 
     def extended(self, *reasons: AnyReason | None) -> Self:
-        """Return a copy with more reasons at its end, ignoring those that are None."""
+        """Return a copy with the given reasons appended, ignoring any that are None."""
         return self.of(self.category, *self.reasons, *reasons)

@@ -1,8 +1,9 @@
-"""Reasons that state what one probe, proxy or load showed during a period of time.
+"""Reasons that state what was observed at one probe, proxy or load during a period of time.
 
-An *answer* is the result of one check by a probe. It is *good* if it meets the probe's expectation. A *traffic probe*
-counts the requests of real clients instead of sending its own. A *load* is traffic that raftchaos generates, and its
-*write audit* checks that confirmed writes can still be read.
+A *reason* is a record that explains part of an experiment's verdict. An *answer* is the result of one check by a probe.
+It is *good* if it meets the probe's expectation, and *bad* otherwise. A *traffic probe* counts the requests of real
+clients instead of sending its own. A *load* is traffic that raftchaos generates, and its *write audit* checks that
+confirmed writes can still be read.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 
 
 class WrongAnswers(BaseReason, frozen=True):
-    """The answers of a probe that did not meet its expectation."""
+    """The number of a probe's answers (`total`), and how many of them were bad (`wrong`)."""
 
     probe: str
     total: float
@@ -40,18 +41,19 @@ class SlowRequests(BaseReason, frozen=True):
 
 
 class LowThroughput(BaseReason, frozen=True):
-    """The rate of successful client requests, and the rate that a traffic probe demands."""
+    """The measured rate of successful client requests, and the rate that a traffic probe requires."""
 
     probe: str
     per_second: float
     promised_per_second: float
+    """The rate that the probe requires."""
 
 
 ErrorCount = WrongAnswers | FailedRequests | SlowRequests | LowThroughput
-"""The evidence on which a finding about a probe rests."""
+"""Any measurement that supports a conclusion about a probe."""
 
 
-# ---- Breaches and inconclusive results
+# ---- Violated objectives and inconclusive results
 
 
 class TooManyErrors(BaseReason, frozen=True):
@@ -86,13 +88,13 @@ class NoAnswerInTime(BaseReason, frozen=True):
 
 
 class NoGoodAnswer(BaseReason, frozen=True):
-    """All answers were bad, but there were too few of them to prove that the objective was violated."""
+    """All answers were bad, but there were too few of them to prove that the probe's objective was violated."""
 
     errors: ErrorCount
 
 
 class SeenTooBriefly(BaseReason, frozen=True):
-    """Good answers cover too small a part of the period."""
+    """The service was observed to be healthy for too little of the evaluated period."""
 
     probe: str
     healthy_ms: float
@@ -100,12 +102,12 @@ class SeenTooBriefly(BaseReason, frozen=True):
 
 
 class AnswersMissing(BaseReason, frozen=True):
-    """The answers for a part of the period never reached the leader."""
+    """The answers for part of the evaluated period never reached the cluster's leader, which evaluates them."""
 
     probe: str
     gap_ms: float
     errors: ErrorCount | None = None
-    """The errors among the remaining answers, if there were any."""
+    """The error counts of the answers that did arrive, or None if none of them was bad."""
 
 
 class TooFewGoodAnswers(BaseReason, frozen=True):
@@ -122,14 +124,14 @@ class NotProbedYet(BaseReason, frozen=True):
 
 
 class RequestsHanging(BaseReason, frozen=True):
-    """Clients are waiting, and none of them has been answered lately."""
+    """Requests are pending, and none has received a response in the last `seconds` seconds."""
 
     probe: str
     seconds: int
 
 
 class LatestRequestsFailed(BaseReason, frozen=True):
-    """Requests failed in the most recent seconds, which have not been evaluated yet."""
+    """Requests failed during the last few seconds, and those seconds have not been evaluated yet."""
 
     probe: str
 
@@ -144,7 +146,7 @@ class NoNodeCanProbe(BaseReason, frozen=True):
 
 
 class ProbeCouldNotRun(BaseReason, frozen=True):
-    """A node failed to run the probe, which says nothing about the service."""
+    """A node failed to run the probe. This failure says nothing about the health of the service."""
 
     probe: str
     node: str
@@ -169,11 +171,11 @@ class NoTrafficToObserve(BaseReason, frozen=True):
     """Whether the probe watches a load of the experiment, rather than the proxies."""
 
 
-# ---- An assertion is not ready for the first fault
+# ---- An assertion lacks data that it needs before the first fault can start
 
 
 class TooFewBaselineRequests(BaseReason, frozen=True):
-    """Too few requests reached a proxy to establish its usual rate."""
+    """Too few requests reached a proxy to establish its usual request rate."""
 
     proxy: str
     requests: int
@@ -183,7 +185,7 @@ class TooFewBaselineRequests(BaseReason, frozen=True):
 
 
 class NoWriteConfirmed(BaseReason, frozen=True):
-    """The service has not confirmed any write of a load that has a write audit."""
+    """A load has a write audit, but the service has not confirmed any of the load's writes."""
 
     load: str
     node: str = ""

@@ -1,4 +1,4 @@
-"""The sentences that describe probe failures to users. No other module formats or parses them."""
+"""The user-facing descriptions of probe failures. No other module builds or parses this text."""
 
 from __future__ import annotations
 
@@ -31,8 +31,9 @@ _COUNTED_SUBJECTS: Final = {
 def describe_failure(failure: ProbeFailure) -> str:
     """Return a clause that says what went wrong, such as "got status 502, expected 200".
 
-    It begins in lower case and has no full stop, so that it fits into a longer sentence. It has at most
-    `MAX_TEXT_BYTES`, and it may quote a response: escape it as any untrusted text.
+    The clause begins in lowercase and has no final period, so that it fits into a longer sentence. It is truncated to
+    `probe_failures.MAX_TEXT_BYTES` bytes. It may quote a service's response, so callers must escape it like any other
+    untrusted text.
     """
     return truncate_text(_describe(failure))
 
@@ -220,8 +221,8 @@ def _describe_metric(failure: probe_failures.MetricOutOfRange) -> str:
 
 
 def _describe_health(failure: probe_failures.HealthScoreTooLow) -> str:
-    sentence = f"the health score is {failure.score:.2f}, expected at least {failure.minimum:g}"
-    return f"{sentence} ({failure.factors})" if failure.factors else sentence
+    clause = f"the health score is {failure.score:.2f}, expected at least {failure.minimum:g}"
+    return f"{clause} ({failure.factors})" if failure.factors else clause
 
 
 def _describe_secret(failure: probe_failures.SecretUnavailable) -> str:

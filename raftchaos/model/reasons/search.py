@@ -1,7 +1,11 @@
-"""Reasons that state the result of a search for weak spots, which are minimal sets of faults that break a service.
+"""Reasons that state the result of a search for weak spots.
 
-A *set* is a combination of faults that the search tries together, and is stored as the names of those faults. A set
-*holds* if the service tolerates it. The *entry* is the proxy in front of the service.
+A *reason* is a record that explains part of an experiment's verdict. A *weak spot* is a minimal combination of faults
+that breaks a service. A *set* is any combination that the search tries, and is stored as the names of its faults. A set
+*holds* if the service tolerates it. The *entry* is the proxy in front of the service. It selects the requests that
+*take part* in the search, and a header tells the other proxies which faults to apply to each request.
+
+A *run* is one step of an experiment on one node. A field called `run_reason` says why a run ended.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.statuses import ReasonCategory
 
 SetUnit = Literal["faults", "faultsAndPairs", "sets"]
-"""The kind of sets that a count refers to."""
+"""The unit in which sets are counted: single faults, single faults and pairs, or sets of any size."""
 ExperimentReason = SteadyStateReason | AssertionReason | ExecutionReason
 """Any reason that is not specific to a search."""
 
@@ -25,20 +29,20 @@ ExperimentReason = SteadyStateReason | AssertionReason | ExecutionReason
 
 
 class EntryLost(BaseReason, frozen=True):
-    """The last node with the entry proxy was lost."""
+    """The last node that ran the entry proxy became unavailable."""
 
     node: str
     run_reason: str
 
 
 class ProxyLeftSearch(BaseReason, frozen=True):
-    """Every node that has this proxy left the search before the end."""
+    """Every node that runs this proxy left the search early."""
 
     proxy: str
 
 
 class FindingsFull(BaseReason, frozen=True):
-    """The replicated state has no space for more weak spots."""
+    """The cluster's replicated state is too full to store more weak spots."""
 
 
 class FailureBudgetSpent(BaseReason, frozen=True):
@@ -54,7 +58,7 @@ class SearchOutOfTime(BaseReason, frozen=True):
     missing_seconds: float = 0
     """An estimate of the additional time needed, or 0 if there is no estimate."""
     samples_customers: bool = True
-    """Whether only a share of the requests takes part, so that raising the share would speed the search up."""
+    """Whether only a share of the requests takes part. If so, raising that share would speed up the search."""
 
 
 class SetInDoubt(BaseReason, frozen=True):
@@ -71,7 +75,7 @@ class SetRunEnded(BaseReason, frozen=True):
 
 
 class BrokenSetHadIdleFault(BaseReason, frozen=True):
-    """The service broke under a set in which one fault had no effect."""
+    """The service broke under a set, but one of the set's faults had no effect, so the result is inconclusive."""
 
 
 SearchObstacle = (
@@ -109,6 +113,7 @@ class SetsUndecided(BaseReason, frozen=True):
     total: int
     unit: SetUnit
     example: tuple[str, ...]
+    """The names of the faults in one of the undecided sets."""
     obstacle: SearchObstacle | SteadyStateReason
 
 
@@ -119,11 +124,11 @@ class SearchUnfinished(BaseReason, frozen=True):
 
 
 class NoFaultReachedRequests(BaseReason, frozen=True):
-    """No request used any of the proxies with faults."""
+    """No request passed through any of the proxies at which faults were to be injected."""
 
 
 class RareEndpointsDominate(BaseReason, frozen=True):
-    """A large share of the requests went to endpoints that were too rare to be searched."""
+    """A large share of the requests went to endpoints that each had too little traffic to be searched."""
 
     share: float
     examples: tuple[str, ...]
@@ -143,7 +148,7 @@ SearchGap = (
     | RareEndpointsDominate
     | CandidatesTouchedNothing
 )
-"""Any part of the search that is missing from its result."""
+"""Any gap in what the search covered."""
 
 
 # ---- Results
@@ -181,9 +186,12 @@ class AllSetsHeld(BaseReason, frozen=True):
     total: int
     unit: SetUnit
     unreached_faults: int
-    """The number of single faults that a request reaches only after another fault, such as at a fallback."""
+    """The number of single faults that no request reached.
+
+    A request would reach them only after another fault, for example because they are on a fallback path.
+    """
     unused_combinations: int
-    """The number of larger sets whose proxies no single request used together."""
+    """The number of sets of several faults for which no single request passed through all of the set's proxies."""
 
 
 class SearchCost(BaseReason, frozen=True):
@@ -194,7 +202,7 @@ class SearchCost(BaseReason, frozen=True):
 
 
 class EndpointsLeftOut(BaseReason, frozen=True):
-    """Some endpoints were too rare, or failed too often, to be searched."""
+    """Some endpoints were not searched, because they had too little traffic or failed too often."""
 
     endpoints: tuple[str, ...]
 
@@ -203,10 +211,11 @@ class NotTriedTogether(BaseReason, frozen=True):
     """Some faults were never active at the same time."""
 
     faults: NameSample
+    """The faults that were not combined, identified by the names of their proxies."""
 
 
 class TrafficSurveyed(BaseReason, frozen=True):
-    """A dry run looked at the traffic without injecting faults."""
+    """A dry run observed the traffic without injecting faults."""
 
     requests: int
     seconds: float
@@ -219,30 +228,30 @@ class EntryAbsent(BaseReason, frozen=True):
 
 
 class EntryIdle(BaseReason, frozen=True):
-    """No request came to the entry proxy."""
+    """No request reached the entry proxy."""
 
     proxy: str
 
 
 class SearchCrashed(BaseReason, frozen=True):
-    """A defect of raftchaos ended the search."""
+    """A bug in raftchaos ended the search."""
 
 
 class SearchEndedEarly(BaseReason, frozen=True):
-    """The task was ended early, for reasons that are secondary to the result of the search."""
+    """The experiment ended before the search was complete. `reasons` says why."""
 
     category: ReasonCategory | None
     reasons: tuple[ExperimentReason, ...]
 
 
 class BystandersSuffered(BaseReason, frozen=True):
-    """Requests that had been assigned no fault violated the steady state."""
+    """The service was unhealthy even for *bystanders*, the requests to which the search had assigned no fault."""
 
     category: ReasonCategory | None
-    """The category of `reasons`, unless it is `steadyState`."""
+    """The category of `reasons`, or None if that category is `steadyState`."""
     reasons: tuple[ExperimentReason, ...]
     global_fault: str = ""
-    """The fault that applied to all requests at that time or shortly before, if any."""
+    """The fault that was applied to all requests during or shortly before the failures, or "" if there was none."""
     global_fault_ended: bool = False
 
 

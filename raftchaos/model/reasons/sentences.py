@@ -1,12 +1,12 @@
 """The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
-Each function returns a clause without a capital letter or a full stop, so that callers can join clauses. The replicated
-state machine calls these functions to describe its events, so they must not raise for any value that the types allow.
-The parameter `plain` is explained at `describe`.
-
 A *reason* is a record with the facts behind the verdict of a task (an accepted experiment). A *run* is one step of a
-task on one node. A *search* looks for *weak spots*, minimal sets of faults that break a service. Its *entry* is the
-proxy in front of the service.
+task on one node. A *search* looks for *weak spots*, minimal sets of faults that break a service. The search's *entry*
+is the proxy in front of the service.
+
+Each function returns a clause without an initial capital or a final period, so that callers can join clauses. The
+replicated state machine calls these functions to describe its events, so they must not raise for any value that the
+types allow. Wherever a function has the parameter `plain`, it means the same as in `describe`.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.statuses import NODE_DRAINED, NODE_REMOVED, NOT_REQUESTED, InterruptReason, ReasonCategory
 
 _SHORTEST_MENTIONED_MS: Final = 1000
-"""Shorter outages are left out of summaries."""
+"""The minimum duration of an outage that a summary mentions."""
 _CONTROL_CHARACTERS: Final = dict.fromkeys([*range(32), *range(127, 160)], "?")
+"""A `str.translate` table that replaces each control character with a question mark."""
 
 _NODE_ABSENCE_TEMPLATES: Final[dict[str, str]] = {
     InterruptReason.RESTART: "the peer on {} was restarted",
@@ -78,7 +79,7 @@ _UNDECIDED_CAUSES: Final = {
 
 
 def describe_explanation(explanation: Explanation, *, plain: bool = False) -> str:
-    """Return all reasons of an explanation in one line, after its category. See `describe` for `plain`."""
+    """Return one line with the explanation's category followed by all of its reasons. See `describe` for `plain`."""
     return _categorized(explanation.category, explanation.reasons, plain)
 
 
@@ -87,7 +88,8 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
 
     Args:
         reason: The reason to describe.
-        plain: Whether to spell out keywords such as `nodeFailed`. Logs and the API's `reason` field keep them.
+        plain: Whether to replace keywords such as `nodeFailed` with plain English. Logs and the API's `reason` field
+            show the keywords.
     """
     if reason is None:
         return ""
@@ -105,6 +107,7 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
 
 
 def _categorized(category: ReasonCategory | None, reasons: Iterable[AnyReason], plain: bool) -> str:
+    """Join the clauses for the reasons, and prefix them with the category if there is one."""
     heading = CATEGORY_HEADINGS[category] if plain and category else category
     return ": ".join(filter(None, (heading, _clauses(reasons, plain))))
 
@@ -170,6 +173,7 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
 
 
 def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
+    """Describe error counts, such as "3 of 20 checks of 'web' failed". `name_probe` adds the probe's name."""
     of_probe = f" of {_quoted(errors.probe)}" if name_probe else ""
     match errors:
         case observations.WrongAnswers(_, total, wrong, last_failure):
@@ -234,7 +238,11 @@ def _exposure(exposure: steady_state.Exposure) -> str:
 
 
 def _proxy_fault(fault: str, proxies: NameSample) -> str:
-    """Return the fault type's activity phrase, such as "while it was slowed", with "it" replaced by the proxies."""
+    """Describe a proxy fault with the `activity_phrase` of its type, substituting the proxies' names for the pronoun.
+
+    For example, "while it was slowed" becomes "while web was slowed", and "its connections" becomes "the connections of
+    web".
+    """
     names = _names(proxies)
     if fault not in PROXY_FAULTS:
         return f"under {fault} on {names}"
@@ -242,7 +250,7 @@ def _proxy_fault(fault: str, proxies: NameSample) -> str:
     if proxies.total > 1:
         phrase = phrase.replace(" it was ", " it were ")
     phrase = phrase.replace(" it ", f" {names} ")
-    return re.sub(r" its (\w+) ", lambda noun: f" the {noun[1]} of {names} ", phrase).strip()
+    return re.sub(r" its (\w+) ", lambda noun_match: f" the {noun_match[1]} of {names} ", phrase).strip()
 
 
 def _confounder(reason: steady_state.Confounder) -> str:
@@ -275,9 +283,9 @@ def _fault_summary(reason: steady_state.FaultSummary) -> str:
         return "no probe ran"
     if isinstance(reason, steady_state.NotCheckedDuringFaults):
         return "the service was not checked"
-    wrong = _grouped(reason.wrong) if reason.wrong else "none"
+    failed_count = _grouped(reason.wrong) if reason.wrong else "none"
     noun = "requests" if reason.is_traffic else "checks"
-    text = f"{wrong} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} failed"
+    text = f"{failed_count} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} failed"
     if reason.longest_outage_ms >= _SHORTEST_MENTIONED_MS:
         text += f"; the longest outage lasted {_seconds(reason.longest_outage_ms)}"
         if reason.longest_outage_ms <= 1000 * reason.tolerated_outage_seconds:
@@ -450,8 +458,8 @@ def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
 
 def _verified_writes(reason: assertions.WritesVerified) -> str:
     confirmed = f"{reason.confirmed} confirmed writes of {_quoted(reason.load)}"
-    by_defect = {"lost": reason.lost, "doubled": reason.doubled, "out of order": reason.out_of_order}
-    defects = ", ".join(_defective_writes(defect, writes) for defect, writes in by_defect.items() if writes)
+    writes_by_defect = {"lost": reason.lost, "doubled": reason.doubled, "out of order": reason.out_of_order}
+    defects = ", ".join(_defective_writes(defect, writes) for defect, writes in writes_by_defect.items() if writes)
     if defects:
         text = f"of {confirmed}, {'' if reason.complete else 'at least '}{defects}"
     else:
@@ -462,7 +470,10 @@ def _verified_writes(reason: assertions.WritesVerified) -> str:
 
 
 def _defective_writes(defect: str, writes: assertions.DefectiveWrites) -> str:
-    """Return a phrase such as `4 lost (#7-9, #12 at +0.3 to +1.2 s)`."""
+    """Return a phrase such as `4 lost (#7-9, #12 at +0.3 to +1.2 s)`.
+
+    It gives the writes' sequence numbers, and their send times relative to the start of the first fault.
+    """
     numbers = [f"#{first}" if first == last else f"#{first}-{last}" for first, last in writes.number_ranges]
     if sum(last + 1 - first for first, last in writes.number_ranges) < writes.count:
         numbers.append("…")
@@ -561,6 +572,7 @@ def _early_end(reason: execution.EarlyEnd) -> str:
 
 
 def _breaking_point(reason: execution.BreakingPoint) -> str:
+    """Describe the values of a fault parameter that the service survived, and the value that broke it."""
     survives = "" if reason.survives is None else f"survives {reason.parameter} up to {reason.survives:g}"
     if reason.unclear is not None:
         return f"{survives or 'nothing is known'}; at {reason.unclear:g} the result is unclear"
@@ -572,6 +584,7 @@ def _breaking_point(reason: execution.BreakingPoint) -> str:
 
 
 def _run_reason(run_reason: str, plain: bool) -> str:
+    """Describe why a run ended. `run_reason` is a keyword such as `nodeFailed`, or an error message."""
     if not run_reason:
         return "unknown reason"
     return explain_run_reason(run_reason) if plain else run_reason
@@ -627,6 +640,7 @@ def _no_weak_spot(reason: search.NoWeakSpotFound | search.AllSetsHeld) -> str:
 
 def _search_gap(reason: search.SearchGap, plain: bool) -> str:
     match reason:
+        # `passing` says what happened to the header on its way to the proxies.
         case search.ProxiesNotReached(proxies, passing, header, entry, arrives_nowhere):
             template = _HEADER_PROBLEMS.get(passing, "the header {header} does not work at {proxies}")
             if arrives_nowhere and passing is HeaderPropagation.DROPPED:
@@ -675,6 +689,7 @@ def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
             amount = f" by about {_duration(missing_seconds)}" if missing_seconds else ""
             alternative = ", or `customersPercent`" if samples_customers else ""
             return f"the search ran out of time: raise `deadlineSeconds`{amount}{alternative}"
+        # `doubt` is the reason why the set of faults is undecided.
         case search.SetInDoubt(doubt):
             return _UNDECIDED_CAUSES.get(doubt, _UNDECIDED_CAUSES[UndecidedReason.RARE])
         case search.SetRunEnded(run_reason):
@@ -686,6 +701,7 @@ def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
 
 
 def _sets(total: int, unit: search.SetUnit) -> str:
+    """Format a number of fault sets in the given unit, such as "12 faults and pairs"."""
     if unit == "faultsAndPairs":
         return f"{_grouped(total)} faults and pairs"
     return _count(total, "set" if unit == "sets" else "fault")
@@ -695,7 +711,10 @@ def _sets(total: int, unit: search.SetUnit) -> str:
 
 
 def _quoted(name: str) -> str:
-    """Quote a name. Unlike `repr`, this gives the same result in every version of Python."""
+    """Quote a name, and replace its control characters.
+
+    `repr` is not used, because its result can differ between versions of Python.
+    """
     return f"'{name.translate(_CONTROL_CHARACTERS)}'"
 
 
@@ -706,11 +725,12 @@ def _names(names: NameSample) -> str:
 
 
 def _count(count: int, noun: str) -> str:
+    """Format a count with its noun, such as "1 node" or "3 nodes"."""
     return f"1 {noun}" if count == 1 else f"{_grouped(count)} {noun}s"
 
 
 def _grouped(count: float) -> str:
-    """Format a whole number with spaces between its thousands."""
+    """Format a whole number with a space as the thousands separator."""
     return f"{count:,.0f}".replace(",", " ")
 
 

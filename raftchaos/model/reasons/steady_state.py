@@ -1,8 +1,9 @@
-"""Reasons that state how a service behaved under faults and after them.
+"""Reasons that state how a service behaved during and after faults.
 
-An *exposure* describes the faults that were active. A *breach* is a violation of a probe's objective. A *confounder* is
-an event other than the intended faults that could explain a breach. A *one-shot* fault, such as killing a process, has
-no duration. A *pulsing* fault is switched on and off repeatedly.
+A *reason* is a record that explains part of an experiment's verdict. An *exposure* describes the faults that were
+active. A *breach* is a violation of a probe's objective. A *confounder* is an event other than the intended faults that
+could explain a breach. A *one-shot* fault, such as killing a process, has no duration. A *pulsing* fault is switched on
+and off repeatedly.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from raftchaos.model.reasons.observations import Observation
 
 
 class PulseWindow(StrEnum):
-    """The part of a step with pulsing faults to which an observation is limited."""
+    """The periods that an observation covers in a step with pulsing faults."""
 
     BETWEEN_PULSES = "betweenPulses"
     WITHIN_PULSES = "withinPulses"
@@ -32,7 +33,7 @@ class ProxyFaultExposure(BaseReason, frozen=True):
 
 
 class NodeFaultExposure(BaseReason, frozen=True):
-    """A step with anything other than a single proxy fault, described by the nodes that ran the step."""
+    """A step that is not a `ProxyFaultExposure`. It is described by its faults and by the nodes that ran it."""
 
     faults: NameSample
     nodes: NameSample
@@ -46,7 +47,7 @@ class SearchExposure(BaseReason, frozen=True):
 
 
 class MultiStepExposure(BaseReason, frozen=True):
-    """Several steps, summarized by their number."""
+    """Several steps. Only their count and duration are recorded."""
 
     steps: int
     duration_ms: int | None
@@ -66,7 +67,7 @@ class NodeAbsent(BaseReason, frozen=True):
     run_reason: str
     """The reason why the node's part in the experiment ended, such as `nodeFailed`."""
     after_ms: int | None
-    """The time since the fault began, or None if no fault had begun."""
+    """The time from the start of the fault to this event, or None if no fault had begun."""
 
 
 class NodeUnhealthy(BaseReason, frozen=True):
@@ -75,18 +76,18 @@ class NodeUnhealthy(BaseReason, frozen=True):
     node: str
     problem: str
     after_ms: int | None
-    """The time since the fault began, or None if no fault had begun."""
+    """The time from the start of the fault to this event, or None if no fault had begun."""
 
 
 class KubeletProbesHit(BaseReason, frozen=True):
-    """A fault also hit the kubelet's probes, so that Kubernetes took pods out of service."""
+    """A fault also affected the kubelet's probes, which caused Kubernetes to take pods out of service."""
 
     not_ready_ms: int
     restarts: int
 
 
 class OtherTasksActive(BaseReason, frozen=True):
-    """Faults of other tasks were active at the same time, or shortly before."""
+    """Faults of other experiments were active at the same time, or shortly before."""
 
     tasks: NameSample
 
@@ -95,7 +96,7 @@ Confounder = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
 """Any event that makes it impossible to attribute a failure to the intended faults."""
 
 
-# ---- Under the faults
+# ---- During the faults
 
 
 class DuringFaults(BaseReason, frozen=True):
@@ -111,6 +112,7 @@ class StepNeverActive(BaseReason, frozen=True):
 
     step: str
     run_reason: str
+    """The reason why the step ended on its node, such as `nodeFailed`."""
 
 
 class FaultsStillActive(BaseReason, frozen=True):
@@ -118,11 +120,12 @@ class FaultsStillActive(BaseReason, frozen=True):
 
 
 class FaultsSurvived(BaseReason, frozen=True):
-    """The faults that the service survived, with the counts of the probe that saw the most errors."""
+    """The service survived the faults. The counts come from the probe that saw the most errors."""
 
     exposure: Exposure
     probe: str
     is_traffic: bool
+    """Whether the probe counts the requests of real clients instead of running its own checks."""
     total: int
     wrong: int
     """The number of requests or checks that failed."""
@@ -131,7 +134,7 @@ class FaultsSurvived(BaseReason, frozen=True):
 
 
 class NoProbeRanDuringFaults(BaseReason, frozen=True):
-    """Probes should have checked the service under the faults, but none of them ran."""
+    """Probes should have checked the service during the faults, but none of them ran."""
 
     exposure: Exposure
 
@@ -143,7 +146,7 @@ class NotCheckedDuringFaults(BaseReason, frozen=True):
 
 
 FaultSummary = FaultsSurvived | NoProbeRanDuringFaults | NotCheckedDuringFaults
-"""Any summary of the time under faults."""
+"""Any summary of the period during which faults were active."""
 
 
 # ---- After the faults
@@ -164,16 +167,18 @@ class RecoveryUnknown(BaseReason, frozen=True):
 
 
 class RecoveredLate(BaseReason, frozen=True):
-    """The service recovered, but was seen to be unhealthy after the limit."""
+    """The service recovered, but only after the recovery time limit."""
 
     after_ms: int
+    """The time from the end of the last fault until the service recovered."""
     limit_seconds: float
 
 
 class FirstSeenHealthyLate(BaseReason, frozen=True):
-    """The service was first seen to be healthy after the limit, and may have recovered earlier."""
+    """The service was first observed healthy after the recovery time limit, but may have recovered earlier."""
 
     after_ms: int
+    """The time from the end of the last fault until the service was observed healthy."""
     limit_seconds: float
 
 
@@ -201,7 +206,10 @@ class PeriodicOutage(BaseReason, frozen=True):
 
 
 class ErrorsOutsideFaults(BaseReason, frozen=True):
-    """The counts from the first fault to the end, which are clearly worse than those under the faults alone."""
+    """A probe also saw many errors, or a long outage, while no fault was active.
+
+    The counts cover the whole period from the first fault to the end of the experiment.
+    """
 
     probe: str
     total: int
@@ -227,32 +235,32 @@ RecoveryFinding = (
 
 
 class ClientsUnanswered(BaseReason, frozen=True):
-    """The main symptom was silence: for `seconds` of `total_seconds`, no waiting client got a response."""
+    """Clients mostly saw stalled requests: for `seconds` out of `total_seconds`, no waiting client got a response."""
 
     seconds: int
     total_seconds: int
 
 
 class ClientsAllFailed(BaseReason, frozen=True):
-    """The main symptom was errors: for `seconds` of `total_seconds`, every request failed."""
+    """Clients mostly saw errors: for `seconds` out of `total_seconds`, every request failed."""
 
     seconds: int
     total_seconds: int
 
 
 class ClientRequestCount(BaseReason, frozen=True):
-    """The number of client requests under the faults, and how many of them failed."""
+    """The number of client requests during the faults, and how many of them failed."""
 
     total: int
     failed: int
 
 
 ClientSummary = ClientsUnanswered | ClientsAllFailed | ClientRequestCount
-"""Any summary of the client traffic under the faults."""
+"""Any summary of the client traffic during the faults."""
 
 
 class Confounded(BaseReason, frozen=True):
-    """A finding that a confounder may have caused."""
+    """A result that may have been caused by a confounder rather than by the intended faults."""
 
     finding: DuringFaults | RecoveryFinding | ClientSummary
     interference: Confounder
@@ -271,4 +279,4 @@ SteadyStateReason = (
     | Confounded
     | Abridged
 )
-"""Any reason that the evaluation of the steady state can produce."""
+"""Any reason that results from evaluating the service's health (its *steady state*)."""

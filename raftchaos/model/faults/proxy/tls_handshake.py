@@ -30,6 +30,7 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
 
     @property
     def needs_issued_certificate(self) -> bool:
+        """Whether the proxy must present its own certificate. Every problem except `slow` requires that."""
         return self.problem != "slow"
 
     def validate(self) -> Violation | None:

@@ -15,7 +15,10 @@ _RESERVED_CLOSE_CODES = frozenset({1004, 1005, 1006, 1015})
 
 
 def _is_sendable_close_code(code: int) -> bool:
-    """Return whether a close frame may carry this code. Codes from 1016 to 2999 are reserved for the protocol."""
+    """Return whether a close frame may carry this code.
+
+    Codes from 1016 to 2999 are rejected too, because the protocol reserves them for future use.
+    """
     return code not in _RESERVED_CLOSE_CODES and not 1016 <= code < 3000
 
 
