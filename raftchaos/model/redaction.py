@@ -23,12 +23,16 @@ from raftchaos.records.record import from_plain, to_plain
 
 
 def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
-    """Return a fault as the API shows it. An exploration's parameters are omitted, as they are shown separately."""
+    """Return a fault as the API shows it, with its secrets redacted.
+
+    An exploration runs as an internal fault of type `EXPLORE`. That fault's parameters are omitted, because the API
+    shows the exploration separately. `one_shot` marks a fault without a duration, such as killing a process.
+    """
     return FaultView(type_, {} if type_ == EXPLORE else _redact_fault_parameters(type_, parameters), one_shot)
 
 
 def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
-    """Redact a fault's parameters. If the fault's plug-in is not installed here, all of them are treated as secret."""
+    """Redact a fault's parameters. If the fault's plug-in is not installed here, all parameters count as secret."""
     if type_ == EXPLORE:
         return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
     if type_ not in FAULTS:
@@ -37,7 +41,7 @@ def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[
 
 
 def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
-    """Return an experiment with the secrets of all its parts, and the values of all variables, redacted."""
+    """Return a copy of an experiment in which every secret and the value of every variable is redacted."""
     probes = map(_redact_probe, experiment.steady_state)
     hooks = tuple(replace(hook, action=_redact_probe(hook.action)) for hook in experiment.hooks)
     loads = (replace(load, parameters=redact_load(load.parameters)) for load in experiment.load)
@@ -60,7 +64,7 @@ def redact_exploration(exploration: Exploration) -> Exploration:
 
 
 def redact_findings(findings: Findings) -> Findings:
-    """Return the findings of an exploration without its internal state (`memory`)."""
+    """Return an exploration's findings without `memory`, the internal state of the search algorithm."""
     return replace(findings, memory=b"")
 
 

@@ -11,11 +11,11 @@ from msgspec import Struct
 from raftchaos.errors import RaftchaosError
 
 MAX_LINE_BYTES: int = 256 * 1024
-"""The longest line that the decoder accepts, which is far longer than any event of raftchaos."""
+"""The longest line that the decoder accepts. The events that raftchaos sends are far shorter."""
 
 
 class ServerSentEvent(Struct, frozen=True):
-    """An event in a stream. A client sends its `id` as Last-Event-ID to resume after it."""
+    """An event in a stream. To resume the stream after this event, a client sends `id` in the Last-Event-ID header."""
 
     event: str
     data: str
@@ -32,10 +32,10 @@ def encode(message: ServerSentEvent) -> bytes:
 
 
 def heartbeat(last_event_id: str) -> bytes:
-    """Return a keep-alive comment that also carries the ID of the latest event.
+    """Return a keep-alive comment, followed by the ID of the latest event.
 
-    The server writes it to detect a dead connection. Clients see no event, but resume from this ID if the connection
-    breaks.
+    The server writes heartbeats to detect dead connections. A heartbeat produces no event on the client, but the client
+    resumes from its ID if the connection breaks.
     """
     return f": still here\nid: {last_event_id}\n\n".encode()
 

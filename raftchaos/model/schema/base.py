@@ -29,14 +29,17 @@ class Constraint(NamedTuple):
 
 
 class Validator(NamedTuple):
-    """An annotation with a function that validates a value and can say what is wrong with it."""
+    """An annotation with a function that validates a value and returns the violation that it finds."""
 
     validate: Callable[[Any], Violation | None]
     """A function that returns the violation, or None if the value is valid."""
 
 
 class ErrorMessage(NamedTuple):
-    """An annotation that replaces all errors within a value by the single message "expected `text`"."""
+    """An annotation that replaces all errors within a value by one message.
+
+    `text` describes the valid values. It follows the word "expected" in the message.
+    """
 
     text: str
 
@@ -93,11 +96,17 @@ class SpecModel(Struct, metaclass=_KeywordOnlyMeta, frozen=True, rename="camel")
         return data
 
     def validate(self) -> Violation | None:
-        """Check that the individually valid fields are consistent. Return the violation, or None if they are."""
+        """Check the rules that involve several fields. Return the violation, or None if there is none.
+
+        This is called only after each field has passed its own validation.
+        """
         return None
 
     def to_document(self) -> dict[str, Any]:
-        """Return the fields as plain data under their document keys, with defaults and without None values."""
+        """Return the fields as plain data, keyed by their names in documents.
+
+        Fields that have their default value are included. Fields that are None are omitted.
+        """
         values = ((field.key, getattr(self, field.name)) for field in document_fields(type(self)))
         return {key: _to_plain_data(value) for key, value in values if value is not None}
 
@@ -151,7 +160,7 @@ def document_fields(model: type[SpecModel]) -> tuple[FieldInfo, ...]:
 
 @cache
 def document_keys(model: type[SpecModel]) -> tuple[str, ...]:
-    """Return the keys that documents can use in a model."""
+    """Return the names of a model's fields, as documents spell them."""
     return tuple(field.key for field in document_fields(model))
 
 

@@ -16,7 +16,7 @@ from raftchaos.model.schema.violations import (
     WrongLength,
 )
 
-_MAX_LISTED_CHOICES: Final = 12  # A longer list would bury the rest of the sentence.
+_MAX_LISTED_CHOICES: Final = 12  # A longer list would make the message hard to read.
 _COMPARISONS: Final = {"above": "above", "atLeast": "of at least", "below": "below", "atMost": "of at most"}
 
 
@@ -26,8 +26,8 @@ def format_problem(actual: str, violation: Violation, suggestion: str | None = N
     Args:
         actual: A short description of the invalid value.
         violation: The rule that the value breaks.
-        suggestion: The word that was probably meant. If it is given, the sentence omits the list of valid fields or
-            references.
+        suggestion: The word that the author probably meant. For an unknown field or reference, the suggestion replaces
+            the list of valid names.
     """
     expectation = format_expectation(violation)
     if suggestion is None:

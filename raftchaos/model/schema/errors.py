@@ -1,7 +1,7 @@
-"""Validation problems: their location, their collection, and the descriptions of values in their messages.
+"""Classes that locate and collect validation problems, and functions that describe values in error messages.
 
-A `Problem` says where a document is invalid, what was found there, which rule that violates, and what the author
-probably meant. `Problems` collects them and raises them together as one `InvalidDocument`.
+A `Problem` says where a document is invalid, what was found there, which rule the value breaks, and what the author
+probably meant. The class `Problems` collects problems and raises them together as one `InvalidDocument`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,8 @@ ROOT_PATH_TEXT: Final = "(document)"
 MISSING_VALUE: Final = MissingField("a value; remove this line to use the default")
 """The violation that is reported for a key without a value.
 
-If such a key counted as omitted, an accidentally empty `names:` would select every node.
+Such a key is not treated as omitted, because that would be dangerous. For example, omitting `names` selects every node,
+so an accidentally empty `names:` would do the same.
 """
 
 _MAX_VALUE_CHARS = 60  # Messages truncate longer values.
@@ -53,15 +54,15 @@ class Problem(Struct, frozen=True):
         return format_problem(self.found, self.violation, self.suggestion)
 
     def to_dict(self) -> dict[str, Any]:
-        """Return the problem as plain data: the code and facts of its violation, its location, and its message."""
-        facts: dict[str, Any] = to_builtins(self.violation)
-        facts.pop("requirement", None)  # The key "expected" below already includes the requirement.
+        """Return the problem as plain data: the code and fields of its violation, its location, and its message."""
+        violation_fields: dict[str, Any] = to_builtins(self.violation)
+        violation_fields.pop("requirement", None)  # The key "expected" below already includes the requirement.
         if isinstance(self.violation, ChoiceViolation):
-            facts["choices"] = [
+            violation_fields["choices"] = [
                 _escape_unprintable(choice) for choice in self.violation.choices[:_MAX_REPORTED_CHOICES]
             ]
         return {
-            **facts,
+            **violation_fields,
             "file": self.file,
             "path": self.path,
             "line": self.line,
@@ -77,7 +78,11 @@ class Problem(Struct, frozen=True):
 
 
 class ExpressionError(Exception):
-    """An expression cannot be evaluated. The arguments are those of `Problems.add`."""
+    """An error in the evaluation of an expression.
+
+    `found` describes what is invalid, and `violation` is the rule that it breaks. `word` is a possibly misspelled word
+    for which a correction can be suggested, or "" if there is none.
+    """
 
     def __init__(self, actual: str, violation: Violation, *, word: str = "") -> None:
         super().__init__(format_problem(actual, violation))
@@ -93,9 +98,9 @@ class Origin(Struct, frozen=True):
     lines: Mapping[Path, int] | None = None
     """The line on which each value starts, or None if the document was not parsed from text."""
     unreadable_paths: Set[Path] = frozenset()
-    """The paths of the values that could not be read.
+    """The paths of the values that could not be read, such as YAML aliases and expressions that failed.
 
-    Each of these values has been reported once, and further problems inside them are suppressed.
+    One problem has already been reported for each of these values. Further problems inside them are suppressed.
     """
 
     def line(self, path: Path) -> int | None:
@@ -130,7 +135,7 @@ class Problems(Struct):
         """
         if origin.is_unreadable(path):
             return
-        # Suggestions are slow, so they are skipped for problems that will not be shown anyway.
+        # Finding a suggestion is slow, so it is skipped once far more problems are recorded than can be shown.
         worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None
         problem = Problem(
@@ -141,7 +146,7 @@ class Problems(Struct):
             violation,
             suggestion,
         )
-        if problem not in self._recorded_set:  # Two faults of a scenario may both reject the same parameter.
+        if problem not in self._recorded_set:  # Two faults may both reject a parameter that they share.
             self._recorded_set.add(problem)
             self.recorded.append(problem)
 
@@ -152,7 +157,10 @@ class Problems(Struct):
 
 
 def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
-    """Return an error that lists the problems by file and line. `details["problems"]` has them as dicts."""
+    """Return an error that lists the problems by file and line.
+
+    The error's `details["problems"]` holds the listed problems as dicts.
+    """
     files = list(dict.fromkeys(problem.file for problem in problems))
     sorted_problems = sorted(problems, key=lambda problem: (files.index(problem.file), problem.line or 0))
     lines = [f"  {problem}" for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]]
@@ -175,6 +183,7 @@ def format_path(path: Path) -> str:
     for segment in path:
         if isinstance(segment, int):
             text += f"[{segment}]"
+        # Short names of letters, digits, "_" and "-" need no quotes.
         elif segment.replace("_", "a").replace("-", "a").isalnum() and len(segment) <= _MAX_VALUE_CHARS:
             text += f".{segment}" if text else segment
         else:
@@ -219,9 +228,10 @@ def find_null_paths(value: object, path: Path) -> Iterator[Path]:
 
 
 def closest_match(word: str, candidates: Iterable[str]) -> str | None:
-    """Return the candidate that a misspelled `word` was probably meant to be, or None.
+    """Return the candidate that the author probably meant by the misspelled `word`, or None.
 
-    Case, hyphens and underscores are ignored. Only the first `_MAX_SPELLING_CANDIDATES` are compared by similarity.
+    Case, hyphens and underscores are ignored. If no candidate matches exactly, only the first
+    `_MAX_SPELLING_CANDIDATES` candidates are searched for a similar spelling.
     """
     if len(word) > 2 * limits.MAX_NAME_LENGTH:
         return None

@@ -47,7 +47,8 @@ _ALLOWED_NODE_TYPES: Final = (
 class _Sandbox(ImmutableSandboxedEnvironment):
     """A Jinja2 environment that exposes no attributes of Python objects.
 
-    The operators `+` and `%` accept only numbers, because with strings they could exhaust the memory.
+    Both `a.b` and `a[b]` only look up a key or an index. The operators `+` and `%` accept only numbers, because
+    concatenating or formatting strings could exhaust memory.
     """
 
     intercepted_binops = frozenset({"+", "%"})
@@ -78,7 +79,7 @@ def evaluate(expression: str, variables: Mapping[str, Any]) -> Any:
     """Evaluate an expression with the given variables. The variables and the result are plain data.
 
     Raises:
-        ExpressionError: The expression is invalid, cannot be computed, or has too large a result.
+        ExpressionError: The expression is invalid or cannot be computed, or its result is too large.
     """
     compiled = _compile(expression)
     for name in compiled.names:
@@ -139,7 +140,8 @@ def _check_syntax_tree(tree: nodes.Node) -> tuple[str, ...]:
             raise ExpressionError(
                 "a complicated expression", SizeLimitExceeded(f"one of at most {_MAX_SYNTAX_NODES} parts")
             )
-        if isinstance(node, nodes.Const) and not fits_variable_limit(node.value):  # A lone surrogate raises ValueError.
+        # For a string constant with a lone surrogate, this check raises ValueError, which `_compile` handles.
+        if isinstance(node, nodes.Const) and not fits_variable_limit(node.value):
             raise ExpressionError("a number that is too large", SizeLimitExceeded("a finite number of at most 64 bits"))
         if isinstance(node, nodes.Filter):
             if node.name not in _FILTERS or node.args or node.kwargs or node.node is None:

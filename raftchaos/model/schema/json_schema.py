@@ -1,6 +1,6 @@
 """Generation of JSON schemas from `SpecModel` classes.
 
-The schemas contain no `$ref` and never allow null: a field without a value is omitted.
+The schemas contain no `$ref`. They never allow null, because a document must omit a field that has no value.
 """
 
 from __future__ import annotations
@@ -78,9 +78,11 @@ def _annotated_schema(hint: Any, markers: Iterable[Any]) -> Json:
 
 def _constraint_keywords(meta: Meta, json_type: str) -> Json:
     keywords = {
-        keyword: bound for name, keyword in _BOUND_KEYWORDS.items() if (bound := getattr(meta, name)) is not None
+        keyword: bound
+        for attribute, keyword in _BOUND_KEYWORDS.items()
+        if (bound := getattr(meta, attribute)) is not None
     }
-    for name in ("min", "max"):
-        if (size := getattr(meta, f"{name}_length")) is not None:
-            keywords[name + _SIZE_KEYWORD_SUFFIXES[json_type]] = size
+    for prefix in ("min", "max"):
+        if (size := getattr(meta, f"{prefix}_length")) is not None:
+            keywords[prefix + _SIZE_KEYWORD_SUFFIXES[json_type]] = size
     return keywords if meta.pattern is None else {**keywords, "pattern": meta.pattern}

@@ -1,6 +1,6 @@
-"""The syntax of names: for nodes, experiments, scenarios, pods, proxies, steps, labels and commands.
+"""The syntax of labels, of commands, and of the names of nodes, experiments, scenarios, pods, proxies and steps.
 
-Each `*_RULE` constant describes, for error messages, what the corresponding `is_*` function accepts.
+Each `*_RULE` constant is a phrase for error messages. It describes what the corresponding `is_*` function accepts.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ POD_NAME_PATTERN: Final = rf"{NAME_PATTERN}(?:\.{NAME_PATTERN})*"
 """`POD_NAME_RULE` as a regular expression, without the length limit."""
 
 FORBIDDEN_NAMESPACE: Final = "kube-system"
-"""The namespace that is never a target.
+"""The Kubernetes namespace into which raftchaos never injects faults.
 
 It holds the components of Kubernetes itself. If a fault broke those, the experiment could no longer be stopped.
 """
@@ -41,7 +41,7 @@ _PROGRAM = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 
 
 def is_name(text: str) -> bool:
-    """Return whether a string is a DNS label, as the names of nodes, experiments and scenarios must be."""
+    """Return whether a string is a valid name for a node, experiment or scenario. Such names are DNS labels."""
     return len(text) <= limits.MAX_NAME_LENGTH and _NAME.fullmatch(text) is not None
 
 
@@ -51,7 +51,10 @@ def is_pod_name(text: str) -> bool:
 
 
 def is_proxy_name(text: str) -> bool:
-    """Return whether a string is a valid proxy name. Toxiproxy clients use names such as `redis:6379`."""
+    """Return whether a string is a valid proxy name.
+
+    Colons are allowed because clients of Toxiproxy's API use names such as `redis:6379`.
+    """
     return len(text) <= limits.MAX_PROXY_NAME_LENGTH and _PROXY_NAME.fullmatch(text) is not None
 
 
@@ -66,5 +69,8 @@ def is_label(text: str) -> bool:
 
 
 def is_command(argv: list[str]) -> bool:
-    """Return whether a list is the file name of a plug-in executable, without a directory, followed by arguments."""
+    """Return whether `argv` is a valid command: the file name of a plug-in executable, followed by its arguments.
+
+    The file name must not include a directory.
+    """
     return bool(argv) and _PROGRAM.fullmatch(argv[0]) is not None and not any("\0" in argument for argument in argv)

@@ -1,7 +1,7 @@
 """Redaction of secrets in the parameters of an experiment.
 
-A field whose value may be a credential is annotated with a `Secret`. Such values are redacted before they leave a peer
-in an API response or a report. The replicated state keeps them, because the peers need them to run the experiment.
+A field whose value may be a credential is annotated with a `Secret`. Such values are redacted in API responses and
+reports. The cluster's replicated state keeps the original values, because they are needed to run the experiment.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Secret(NamedTuple):
     """The annotation of a type whose values may be credentials."""
 
     redact: Redactor
-    """A function that returns the form of a value that users may see."""
+    """A function that takes a value and returns its redacted form, which is safe to show to users."""
 
 
 def _redact_url(url: str) -> str:
@@ -42,7 +42,10 @@ def _redact_url(url: str) -> str:
 SECRET: Final = Secret(lambda _: HIDDEN)
 """The annotation of a value that is hidden completely."""
 SECRET_OR_NAME: Final = Secret(lambda value: value if isinstance(value, Mapping) else HIDDEN)
-"""The annotation of a value that is either a literal secret (hidden) or a mapping that refers to one (shown)."""
+"""The annotation of a value that is either a literal secret or a mapping that refers to a secret by name.
+
+A literal secret is hidden. A mapping is shown unchanged.
+"""
 SECRET_URL: Final = Secret(_redact_url)
 """The annotation of a URL, whose credentials and query are hidden."""
 SECRET_ARGUMENTS: Final = Secret(lambda words: [*words[:1], *[HIDDEN] * len(words[1:])])

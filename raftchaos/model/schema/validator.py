@@ -1,8 +1,8 @@
 """Validation of plain data against `SpecModel` classes.
 
-The validator walks the data along the type annotations of a model and builds an instance. It continues after an error,
-so that all problems of a document are reported at once. Each problem is passed to a `ProblemReporter`, and
-`_InvalidValueError` is then raised, so that the enclosing values are not built either.
+The validator traverses the data, guided by the type annotations of a model, and builds an instance. It passes each
+problem to a `ProblemReporter` and then raises `_InvalidValueError`, so that the enclosing lists and models are not
+built. The remaining fields and elements are still validated, so that all problems of a document are reported at once.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _SCALAR_DESCRIPTIONS: Final = {str: "text", bool: "true or false", int: "a whole
 _UNITS_BY_SUFFIX: Final = {"Ms": ("milliseconds", "ms"), "Seconds": ("seconds", "s")}
 """The name and symbol of a field's unit, by the suffix of the field's name."""
 _MS_PER_UNIT: Final = {"ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000}
-_MAX_FIELDS_SHOWN: Final = 12  # An error message does not list the fields of a larger mapping.
+_MAX_FIELDS_SHOWN: Final = 12  # Error messages list the keys of mappings up to this size.
 _MAX_FLOAT: Final = 1e308  # A larger integer may overflow a float.
 
 
@@ -54,7 +54,10 @@ class ProblemReporter(Protocol):
     """A callback that receives validation problems."""
 
     def __call__(self, path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
-        """Record a problem. The arguments are those of `Problems.add`."""
+        """Record that the value at `path`, which `actual` describes, breaks a rule.
+
+        `word` is a possibly misspelled word for which a correction can be suggested.
+        """
 
 
 class _InvalidValueError(Exception):
@@ -168,8 +171,8 @@ def _parse_elements(
 def _parse_union(value: Any, members: Iterable[Any], path: Path, report: ProblemReporter) -> Any:
     """Parse a value as the first member of a union that accepts it.
 
-    If all members reject the value itself, their errors are combined into one. Errors in nested values are reported
-    separately.
+    If no member accepts the value, and all problems concern the value as a whole, they are combined into one problem.
+    If any problem concerns a nested value, all problems are reported individually.
     """
     problems: list[tuple[Path, str, Violation, str]] = []
 
@@ -245,7 +248,11 @@ def _parse_scalar(value: Any, scalar_type: type, path: Path, report: ProblemRepo
 
 
 def _unit_hint(value: Any, path: Path) -> str:
-    """Return advice for a string such as "300ms" in a numeric field: its unit, and the number to write instead."""
+    """Return advice for a string such as "300ms" in a numeric field, or "" if no advice applies.
+
+    The advice continues the phrase "expected a number". It names the field's unit and, if possible, the number to
+    write.
+    """
     unit = next(
         (candidate for suffix, candidate in _UNITS_BY_SUFFIX.items() if path and str(path[-1]).endswith(suffix)), None
     )
@@ -291,9 +298,10 @@ def _reject(report: ProblemReporter, path: Path, value: object, violation: Viola
 
 
 def _reject_with_fields(report: ProblemReporter, path: Path, value: object, violation: Violation) -> _InvalidValueError:
-    """Report a problem like `_reject`, but describe a small mapping by its keys and numbers.
+    """Report a problem like `_reject`, but describe a small mapping by listing its keys and its numeric values.
 
-    A rule on a mapping usually concerns which fields occur together, or how their numbers compare.
+    These details help because a rule on a mapping usually concerns which fields occur together, or how their values
+    compare.
     """
     if not isinstance(value, Mapping) or not 0 < len(value) <= _MAX_FIELDS_SHOWN:
         return _reject(report, path, value, violation)
@@ -306,4 +314,4 @@ def _reject_with_fields(report: ProblemReporter, path: Path, value: object, viol
 
 
 def ignore_problem(path: Path, actual: str, violation: Violation, *, word: str = "") -> None:
-    """Ignore a problem that another check reports."""
+    """Discard a problem. Use this as the `ProblemReporter` when the problem is reported elsewhere."""

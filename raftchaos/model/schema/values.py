@@ -16,14 +16,14 @@ from raftchaos.records.record import is_plain, pack
 
 _MAX_DESCRIPTION_CHARS: Final = 4 * 1024
 _MAX_BODY_CHARS: Final = 4 * 1024
-_MAX_HOST_NAME_CHARS: Final = 200  # Host names become part of file names.
+_MAX_HOST_NAME_CHARS: Final = 200  # Limited because host names become part of file names.
 _HOST_AND_PORT = r"(?ai)(?:[a-z0-9][-a-z0-9]*\.)*[a-z](?:[-a-z0-9]*[a-z0-9])?(?::([0-9]{1,5}))?"
 _HOST_GLOB = re.compile(r"[\w.*-]+")
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")  # RFC 9110, 5.6.2
 
 
 def fits_variable_limit(value: object) -> bool:
-    """Return whether a value is plain data within the size limit for variables."""
+    """Return whether a value is JSON-compatible and within the depth and size limits for an experiment's variables."""
     return is_plain(value, limits.MAX_DOCUMENT_DEPTH) and len(pack(value)) <= limits.MAX_VARIABLES_SIZE
 
 
@@ -44,7 +44,7 @@ NodeCount = Annotated[int, Meta(ge=1, le=limits.MAX_NODES)]
 
 
 def _string_schema(pattern: str, max_length: int) -> SchemaOverride:
-    """Return the JSON schema of a string that matches a pattern as a whole and has a maximum length."""
+    """Return the JSON schema of a string that fully matches `pattern` and has at most `max_length` characters."""
     return SchemaOverride({"type": "string", "pattern": f"^{pattern}$", "minLength": 1, "maxLength": max_length})
 
 
@@ -93,12 +93,15 @@ def _is_host_and_port(text: str) -> bool:
 
 
 def _is_path_glob(text: str) -> bool:
-    """Return whether a glob could match the path of a request, which excludes the query."""
+    """Return whether a glob could match the path of a request. Paths are matched without their query string."""
     return text.startswith(("/", "*")) and "?" not in text
 
 
 def is_client_key(text: str) -> bool:
-    """Return whether a string is `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
+    """Return whether a string is a valid client key, which says how to tell clients apart.
+
+    The valid keys are `clientAddress`, `connection`, `trace`, `header:NAME` and `cookie:NAME`.
+    """
     kind, _, name = text.partition(":")
     is_header_or_cookie = kind in ("header", "cookie") and bool(_TOKEN.fullmatch(name))
     return is_header_or_cookie or text in ("clientAddress", "connection", "trace")
@@ -123,7 +126,7 @@ ByteCount = Annotated[int, Meta(ge=0, le=limits.MAX_TRAFFIC_BYTES)]
 """A number of bytes."""
 
 Direction = Literal["downstream", "upstream", "both"]
-"""A direction of traffic: the service sends `downstream`, and the client sends `upstream`."""
+"""A direction of traffic: `downstream` is from the service to the client, and `upstream` is the reverse."""
 
 ClientKeySpec = Annotated[
     str, Constraint(is_client_key, "clientAddress, connection, trace, header:NAME or cookie:NAME")
@@ -153,7 +156,7 @@ CalledHost = Annotated[
     str,
     Constraint(_is_host_and_port, "a host name, or one with a port, such as api.example.com or api.example.com:8443"),
 ]
-"""A host, with an optional port, that a client names in its TLS handshake."""
+"""The host that a client requests in its TLS handshake, optionally with a port."""
 
 StatusPattern = Annotated[
     Annotated[int, Meta(ge=200, le=599)] | Literal["1xx", "2xx", "3xx", "4xx", "5xx"],
@@ -179,7 +182,9 @@ RequestHeaders = Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta
 """The headers of a request to a service. Their values are secret, because they may be credentials."""
 
 HeaderPatterns = Annotated[dict[HttpToken, Annotated[Globs, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)]
-"""Patterns by header name. They are secret, because a user may match on an access token to select their own requests.
+"""Glob patterns for header values, by header name.
+
+The patterns are secret, because users may select their own requests by matching an access token.
 """
 
 Body = Annotated[str, Meta(max_length=_MAX_BODY_CHARS), TEXT_OR_JSON]

@@ -1,12 +1,12 @@
 """The ways in which a value in a document can be invalid.
 
-A validator returns a `Violation`, or None if the value is valid. Each class has a stable code and the facts that a
-program can use. `raftchaos.model.schema.errors` adds the file, path and line, and `raftchaos.model.schema.error_text`
-formats the message.
+A validator returns a `Violation`, or None if the value is valid. Each class has a stable code, and its fields hold
+machine-readable details. `raftchaos.model.schema.errors` adds the file, path and line, and
+`raftchaos.model.schema.error_text` formats the message.
 
-Some rules are specific to one model, such as "either bytes or percent". The code that checks such a rule describes it
-in the violation's `requirement`, a noun phrase that completes "expected ...". Requirements are only displayed, never
-parsed.
+Some rules are specific to one section of a document, such as "either bytes or percent". The code that checks such a
+rule describes it in the violation's `requirement`, a noun phrase that completes "expected ...". Requirements are only
+displayed, never parsed.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class InvalidSyntax(RuleViolation, frozen=True, tag="invalid-syntax"):
 
 
 class UnsupportedFormat(RuleViolation, frozen=True, tag="unsupported-format"):
-    """The document belongs to another tool, and raftchaos cannot import it."""
+    """The document is in another tool's format, and raftchaos cannot import it."""
 
 
 class InvalidExpression(RuleViolation, frozen=True, tag="invalid-expression"):
@@ -58,7 +58,7 @@ class InvalidValue(RuleViolation, frozen=True, tag="invalid-value"):
 
 
 class FieldConflict(RuleViolation, frozen=True, tag="conflict"):
-    """Values that are valid on their own do not go together."""
+    """Values that are individually valid conflict with each other."""
 
 
 class DuplicateName(RuleViolation, frozen=True, tag="duplicate"):
@@ -80,7 +80,7 @@ class ExclusiveFields(Violation, frozen=True, tag="mutually-exclusive"):
 
 
 class OutOfRange(Violation, frozen=True, tag="out-of-range"):
-    """A number is out of range. `comparison` and `limit` state the valid range, as in "atLeast" 1."""
+    """A number is out of range. `comparison` and `limit` state the valid range: "atLeast" and 1 mean at least 1."""
 
     comparison: Comparison
     limit: float
@@ -95,7 +95,7 @@ class WrongLength(Violation, frozen=True, tag="wrong-length"):
 
 
 class NoMatchingForm(Violation, frozen=True, tag="no-matching-form"):
-    """The field accepts several forms, and the value violates each of them."""
+    """The field accepts several forms, and the value matches none. `alternatives` holds their violations."""
 
     alternatives: tuple[Violation, ...]
 

@@ -1,8 +1,8 @@
 """A strict YAML loader that produces plain data and records the line of every value.
 
-The loader consumes the parser's event stream directly, which makes it safe for untrusted input: aliases are never
-expanded, tags are never interpreted, nesting is bounded, and duplicate keys are detected. Unquoted scalars follow YAML
-1.2, so only `true` and `false` are booleans, while `on`, `no` and `1:30` are strings.
+The loader is safe for untrusted input, because it builds the values itself from the parser's events. It never expands
+aliases or interprets tags, it limits nesting, and it detects duplicate keys. Unquoted scalars follow YAML 1.2, so only
+`true` and `false` are booleans, while `on`, `no` and `1:30` are strings.
 """
 
 from __future__ import annotations
@@ -51,18 +51,18 @@ class _NestingTooDeepError(Exception):
 
 
 class RawDocument(Struct, frozen=True):
-    """A YAML document as JSON-like plain data, with its origin."""
+    """A YAML document as JSON-like plain data. `origin` holds its file name and the line of each value."""
 
     data: Any
     origin: Origin
 
 
 def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
-    """Return the non-empty documents of a text, as far as they can be parsed. Errors are added to `problems`."""
-    unprintable = yaml.reader.Reader.NON_PRINTABLE.search(text)
-    if unprintable is not None:
-        line = text.count("\n", 0, unprintable.start()) + 1
-        actual = f"the control character U+{ord(unprintable.group()):04X}"
+    """Return the non-empty YAML documents in `text` that can be parsed. Errors are added to `problems`."""
+    unprintable_match = yaml.reader.Reader.NON_PRINTABLE.search(text)
+    if unprintable_match is not None:
+        line = text.count("\n", 0, unprintable_match.start()) + 1
+        actual = f"the control character U+{ord(unprintable_match.group()):04X}"
         problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax("text in YAML"))
         return []
     builder = _DocumentBuilder(file, problems)
@@ -79,7 +79,8 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
             actual = "a tab"
             expected = "spaces: YAML does not allow tabs at the beginning of a line"
         problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
-        # A scalar or list before the syntax error is probably just the beginning of the broken document.
+        # Drop the documents that are not mappings. A scalar or list that was parsed before the syntax error is probably
+        # just the beginning of the broken document.
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
     except yaml.YAMLError as error:
         problems.add(
@@ -91,7 +92,7 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
 
 
 class _DocumentBuilder(Struct):
-    """A builder of the documents in one text, from the parser's events."""
+    """A builder that turns the parser's events into the documents of one YAML file."""
 
     file: str
     problems: Problems
@@ -223,5 +224,6 @@ class _DocumentBuilder(Struct):
         self.problems.add(self._origin, path, actual, violation)
 
     def _report_unreadable(self, path: Path, actual: str, violation: Violation) -> None:
+        """Report a value that cannot be read, and suppress further problems inside it."""
         self._report(path, actual, violation)
         self._unreadable_paths.add(path)

@@ -1,7 +1,7 @@
-"""The `assertions` of an experiment: conditions that are evaluated at its end, over all recorded data.
+"""The `assertions` of an experiment: conditions that are evaluated over all recorded data when the experiment ends.
 
 A *probe* is a repeated check of the service's health. The *subject* of an assertion is the probe or proxy that it
-applies to.
+applies to. The *kind* of an assertion is the field that states its condition, such as `holdsForShare`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ SUBJECT_FIELDS: Final = {
     AssertionKind.BREAKER: "proxy",
     AssertionKind.ANOMALIES: "",
 }
-"""The field that names the subject of each kind of assertion, or "" if it has no subject."""
+"""For each kind of assertion, the field that names its subject, or "" if that kind has no subject."""
 
 
 class Assertion(SpecModel):
@@ -66,15 +66,16 @@ class Assertion(SpecModel):
         kinds = self._given_kinds()
         if len(kinds) != 1:
             return FieldConflict(f"exactly one of {', '.join(SUBJECT_FIELDS)}")
-        subject = SUBJECT_FIELDS[kinds[0]]
-        given_subjects = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
-        required_subjects = [subject] if subject else []
-        if given_subjects != required_subjects:
-            requirement = f"together with the name of a {subject}" if subject else "without probe or proxy"
+        subject_field = SUBJECT_FIELDS[kinds[0]]
+        given_subject_fields = [name for name in ("probe", "proxy") if getattr(self, name) is not None]
+        required_subject_fields = [subject_field] if subject_field else []
+        if given_subject_fields != required_subject_fields:
+            requirement = f"together with the name of a {subject_field}" if subject_field else "without probe or proxy"
             return FieldConflict(f"{kinds[0]} {requirement}")
         return super().validate()
 
     def _given_kinds(self) -> list[AssertionKind]:
+        """Return the kinds whose field is set. Each `AssertionKind` equals the name of its field in documents."""
         fields = self.to_document()
         return [kind for kind in SUBJECT_FIELDS if kind in fields]
 

@@ -1,6 +1,7 @@
-"""Evaluation of a step's `when` condition, from what is known at the time the step is planned.
+"""Evaluation of a step's `when` condition, which decides whether the step runs.
 
-A *probe* is a repeated check of the service's health.
+The condition is evaluated when the step is planned, and sees the results up to that time. A *probe* is a repeated check
+of the service's health.
 """
 
 from __future__ import annotations
@@ -14,17 +15,21 @@ from raftchaos.model.state.evaluation import StoredProbeSummary
 
 
 class EarlierStep(NamedTuple):
-    """The outcome of an earlier step, as conditions see it."""
+    """The outcome of an earlier step, which a condition can refer to as `steps.NAME`."""
 
     name: str
     status: str
     """`succeeded`, `failed` or `skipped`."""
     touched: int
-    """The number of times that its faults took effect, summed over all nodes."""
+    """The number of times that the step's faults took effect, summed over all nodes."""
 
 
 def _probe_variables(probe: StoredProbeSummary) -> dict[str, float]:
-    """Return a probe's results under the names that conditions use, as in `probes.NAME.bad`."""
+    """Return a probe's results under the names that conditions use, as in `probes.NAME.bad`.
+
+    `asked` is the total number of checks, `bad` the number that failed, and `unknown` the number that could not be run.
+    `found` is the latest numeric value that the probe measured, if there is one.
+    """
     counts: dict[str, float] = {"asked": probe.total, "bad": probe.failed, "unknown": probe.not_run}
     return counts if probe.latest_value is None else {**counts, "found": probe.latest_value}
 

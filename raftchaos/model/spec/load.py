@@ -1,4 +1,8 @@
-"""The `load` of an experiment: requests that raftchaos sends to a service while the task runs."""
+"""The `load` of an experiment: requests that raftchaos sends to a service while the experiment runs.
+
+A *task* is an experiment that a cluster has accepted. A *traffic probe* is a health check that evaluates observed
+requests, such as those of a load.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +32,11 @@ class Load(LoadParameters):
     ] = field(default="one", name="from")
 
     def implied_assertions(self) -> tuple[ResolvedAssertion, ...]:
-        """Return the assertion that a write audit implies, or an empty tuple if the load has no write audit.
+        """Return an assertion that requires the load's write audit to pass, or an empty tuple if there is no audit.
 
-        A write audit (`ledger`) checks that confirmed writes can still be read after the faults.
+        A write audit (the field `ledger`) checks that confirmed writes can still be read after the faults.
         """
+        # This kind of assertion has no threshold, so 0.0 is a placeholder.
         return () if self.ledger is None else (ResolvedAssertion(AssertionKind.LEDGER, 0.0, self.name),)
 
     def resolve(self) -> ResolvedLoad:

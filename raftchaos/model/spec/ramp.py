@@ -1,8 +1,8 @@
 """The fields `ramp` and `search`, which expand one step into a series of steps with increasing fault strength.
 
-The *strength* is the value of one fault parameter, such as `latencyMs`. The values form a geometric sequence. A ramp
-runs all of them in order, while a search bisects them to find the breaking point. A *stage* is the step at one
-strength. The *steady state* is the set of conditions that a healthy service meets.
+The *strength* is the value of one fault parameter, such as `latencyMs`. The strengths form a geometric sequence, and a
+*stage* is the step at one of these strengths. A ramp runs all stages in order. A search uses bisection to find the
+strength at which the service loses its *steady state*, the set of conditions that a healthy service meets.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from raftchaos.model.state.resolved import ResolvedFault
 from raftchaos.model.validation.faults import ScenarioTable, ValidationContext, resolve_step_faults
 
 _STAGE_RATIO: Final = 1.15  # A search aims for this factor between the strengths of adjacent stages.
-_MAX_STAGES: Final = 24  # Bisecting this many stages runs at most ten of them.
+_MAX_STAGES: Final = 24  # A search over this many stages runs at most ten of them.
 
 _Strength = Annotated[float, Meta(gt=0)]
 
@@ -55,7 +55,7 @@ class StrengthSearch(SpecModel):
         exact_strengths = [
             self.from_ * (self.to / self.from_) ** (index / last_index) for index in range(last_index + 1)
         ]
-        # Whole-number bounds give whole-number strengths, unless the range has too few whole numbers.
+        # If `from` and `to` are integers, use integer strengths, unless the bounds are too small for this many stages.
         use_integers = (
             self.from_ == int(self.from_) and self.to == int(self.to) and max(self.from_, self.to) >= 2 * last_index
         )
@@ -75,7 +75,7 @@ class Ramp(StrengthSearch):
 
     @property
     def stage_count(self) -> int:
-        """The number of strengths."""
+        """The number of strengths, which the document sets in `steps`."""
         return self.steps
 
 
@@ -92,35 +92,38 @@ class StepVariant(NamedTuple):
 def expand_step(
     context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
 ) -> list[StepVariant] | None:
-    """Return a variant of a raw step for each of its strengths, or report the first problem and return None."""
-    series = _parse_search_or_ramp(step)
+    """Return one variant of a step for each of its strengths, or report the first problem and return None.
+
+    `step` is the unvalidated mapping from the document.
+    """
+    progression = _parse_search_or_ramp(step)
     parameters = step.get("parameters", {})
-    # `resolve_step_faults` rejects parameters that are not a mapping.
-    if series is None or not isinstance(parameters, Mapping):
+    # If `parameters` is not a mapping, `resolve_step_faults` reports that problem.
+    if progression is None or not isinstance(parameters, Mapping):
         faults = resolve_step_faults(context, step, scenarios)
         return None if faults is None else [StepVariant(faults, None)]
-    if series.parameter in parameters:
-        actual = f"{series.parameter}, which is already varied from {series.from_:g} to {series.to:g}"
+    if progression.parameter in parameters:
+        actual = f"{progression.parameter}, which is already varied from {progression.from_:g} to {progression.to:g}"
         context.problems.add(
             context.origin,
-            (*context.path, "parameters", series.parameter),
+            (*context.path, "parameters", progression.parameter),
             actual,
             FieldConflict("no fixed value for this parameter"),
         )
         return None
     variants: list[StepVariant] = []
-    for value in series.values():
+    for strength in progression.values():
         faults = resolve_step_faults(
-            context, {**step, "parameters": {**parameters, series.parameter: value}}, scenarios
+            context, {**step, "parameters": {**parameters, progression.parameter: strength}}, scenarios
         )
         if faults is None:
             return None
-        variants.append(StepVariant(faults, value))
+        variants.append(StepVariant(faults, strength))
     return variants
 
 
 def _parse_search_or_ramp(step: Mapping[str, Any]) -> StrengthSearch | None:
-    """Return the `search` or `ramp` of a raw step, or None if it has no valid one."""
+    """Return the `search` or `ramp` of an unvalidated step, or None if that field is absent or invalid."""
     for name, model_class in (("search", StrengthSearch), ("ramp", Ramp)):
         if step.get(name) is not None:
             return parse_model(model_class, step[name], ignore_problem)

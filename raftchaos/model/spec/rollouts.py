@@ -46,7 +46,7 @@ class Rollout(SpecModel):
     ] = None
 
     def validate(self) -> Violation | None:
-        # Counts and percentages cannot be compared with each other, so each kind must grow on its own.
+        # Counts cannot be compared with percentages, so the two are checked separately for increasing order.
         for size_type in (int, str):
             sizes = [int(str(size).rstrip("%")) for size in self.stages if isinstance(size, size_type)]
             if any(earlier >= later for earlier, later in pairwise(sizes)):

@@ -1,8 +1,9 @@
 """The `safety` section of an experiment: limits on its blast radius and duration, and safety nets.
 
 The *blast radius* is the set of targets that may be affected at the same time. A *safety net* is a built-in protection
-that an experiment can *disarm*, that is, switch off. A *search* (`explore`) tries faults automatically on requests that
-arrive at the *entry proxy*, the proxy in front of the service.
+that an experiment can *disarm*, that is, switch off. A *search* (`explore`) automatically injects faults into requests
+that arrive at the *entry proxy*, the proxy in front of the service. A *peer* is a running raftchaos instance, and a
+*task* is an experiment that a cluster of peers has accepted.
 """
 
 from __future__ import annotations
@@ -17,15 +18,20 @@ from raftchaos.model.schema.base import UNIQUE_ITEMS, SpecModel
 from raftchaos.model.schema.values import NodeCount, PositivePercent, WholePercent
 from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SafetyLimits, SourcePolicy
 
-_HEALTH_FAILURE_THRESHOLD: Final = 3  # Even a very brief anomaly can affect two consecutive samples.
+# Three samples must fail, because even a very brief anomaly can lower the health score in two consecutive samples.
+_HEALTH_FAILURE_THRESHOLD: Final = 3
 SELF_HARM: Final = "selfHarm"
-"""The safety net that rejects faults which could harm the peer itself.
+"""The name of the safety net that keeps faults from harming the peer itself.
 
-These are faults that would cut the peer off from its cluster or from loopback, that name no host or port, or that would
-fill the disk of the machine or the peer.
+It rejects:
+
+- faults that would cut the peer off from its cluster or from the loopback interface,
+- network faults that name neither a host nor a port,
+- faults that would fill the root file system, or a file system that holds the peer's data or logs.
 """
 
 DEFAULT_CUSTOMERS_PERCENT: Final = 5.0
+"""The default for `customersPercent`: the percentage of the entry proxy's requests that a search may use."""
 DEFAULT_MAX_FAILED_REQUESTS: Final = 2_000
 
 DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (or pass `--disarm {SELF_HARM}`) if this is intended"
@@ -80,11 +86,11 @@ class Safety(SpecModel):
     ] = []
 
     def to_limits(self) -> SafetyLimits:
-        """Return the limits on the blast radius in their resolved form."""
+        """Return the limits on the blast radius in the form that the replicated log stores."""
         return SafetyLimits(self.max_nodes, self.max_percent, self.max_pods)
 
     def implied_probes(self) -> tuple[ResolvedProbe, ...]:
-        """Return the health probe for which `abortOnHealthBelow` is a shorthand, if that field is set."""
+        """Return the health probe that `abortOnHealthBelow` stands for, or an empty tuple if that field is not set."""
         if self.abort_on_health_below is None:
             return ()
         probe = ResolvedProbe(

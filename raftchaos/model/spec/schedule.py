@@ -1,4 +1,8 @@
-"""The `schedule` of an experiment, which makes the cluster run it at certain times."""
+"""The `schedule` of an experiment, which makes the cluster run the experiment at certain times.
+
+Each time that a schedule is due is a *firing*. A firing normally starts a *task*, which is one execution of the
+experiment.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,10 @@ from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Viola
 from raftchaos.model.state.schedules import ScheduleTiming
 
 _ARBITRARY_TIME_MS: Final = 1_800_000_000_000
-"""The time from which a schedule is evaluated during validation. Its validity does not depend on this value."""
+"""The time that validation uses as "now" to compute a schedule's next due time.
+
+Whether a schedule is valid does not depend on this value.
+"""
 _MAX_MEAN_INTERVAL_SECONDS: Final = 366 * 86_400.0
 
 
@@ -90,6 +97,7 @@ class ScheduleSpec(SpecModel):
         if self.window is not None and not self.window.strip():
             return InvalidValue("a window such as Mon-Fri 10:00-16:00, or none")
         try:
+            # Computing a due time validates the cron expression and the window. The result is not needed.
             next_due_ms(self.to_timing(), _ARBITRARY_TIME_MS, "")
         except ValueError as error:
             return InvalidValue(f"a valid schedule ({error})")
@@ -115,4 +123,4 @@ ScheduleField = Annotated[
     Shorthand(_expand_cron_shorthand),
     SchemaOverride({"anyOf": [{"type": "string"}, {"type": "object"}]}),
 ]
-"""The type of `spec.schedule`, in which a plain string is short for `{cron: LINE}`."""
+"""The type of `spec.schedule`. A plain string is short for `{cron: STRING}`."""

@@ -46,14 +46,17 @@ SourceNodes = Annotated[
 
 
 def resolve_source_nodes(nodes: Literal["one", "targets"] | SourceNodeSelection) -> SourcePolicy | TargetRule:
-    """Return the value of a `from` field in its resolved form."""
+    """Convert the value of a `from` field to the form that the replicated log stores."""
     if isinstance(nodes, SourceNodeSelection):
         return TargetRule(tuple(nodes.names or ()), dict(nodes.selector or {}))
     return SourcePolicy(nodes)
 
 
 def hoist_hiccup_seconds(probe: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Move `hiccupSeconds` from the `parameters` of a raw probe to its top level. Documents may use either place."""
+    """Move `hiccupSeconds` from the `parameters` of an unvalidated probe to the probe's top level.
+
+    `hiccupSeconds` is the longest burst of failures that the probe tolerates. Documents may set it in either place.
+    """
     parameters = probe.get("parameters")
     if not isinstance(parameters, Mapping) or _HICCUP_KEY not in parameters or _HICCUP_KEY in probe:
         return probe
@@ -106,5 +109,5 @@ class Probe(SpecModel):
 
     @classmethod
     def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Accept `hiccupSeconds` among the `parameters`, too."""
+        """Accept `hiccupSeconds` inside `parameters` as well as at the top level."""
         return hoist_hiccup_seconds(data)

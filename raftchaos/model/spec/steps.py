@@ -1,4 +1,8 @@
-"""The `steps` of an experiment: which faults are injected, for how long, and under which condition."""
+"""The `steps` of an experiment: which faults are injected, for how long, and under which condition.
+
+A *task* is an experiment that a cluster has accepted. A *scenario* is a named group of faults. A *one-shot* fault is a
+single event, such as killing a process.
+"""
 
 from __future__ import annotations
 
@@ -103,10 +107,10 @@ class UnconditionalStep(SpecModel):
 
 
 def _bool_to_expression(value: Any) -> Any:
-    """Turn a boolean back into an expression.
+    """Convert a boolean to the expression "true" or "false". Return other values unchanged.
 
-    `when` is a boolean if the user wrote it as `"{{ zone == 'eu' }}"`, which variable substitution has already
-    evaluated.
+    Variable substitution runs before validation. If the user wrote `when: "{{ zone == 'eu' }}"`, the field therefore
+    already holds a boolean instead of an expression.
     """
     return str(value).lower() if isinstance(value, bool) else value
 
@@ -137,9 +141,9 @@ class Step(UnconditionalStep):
 
 
 def iter_spec_entries(spec: Mapping[str, Any], field: str) -> Iterator[tuple[Path, Mapping[str, Any]]]:
-    """Yield the path and content of each mapping in a list field of a raw spec.
+    """Yield the path and content of each mapping in the list `spec[field]`. The spec need not be valid.
 
-    If a step has an `else` step, that is yielded right after it.
+    If an entry is a step with an `else` step, the `else` step is yielded right after the entry.
     """
     elements = spec.get(field)
     for index, entry in enumerate(elements if isinstance(elements, list) else []):

@@ -45,12 +45,12 @@ class TargetNodes(SpecModel):
         return super().validate()
 
     def to_rule(self) -> TargetRule:
-        """Return the selection in its resolved form."""
+        """Return the selection in the form that the replicated log stores."""
         return TargetRule(tuple(self.names or ()), dict(self.selector or {}), self.count, self.percent)
 
 
 POD_TARGET_FIELDS: Final = ("targetPods", "targetServices")
-"""The fields that select pods, both in a spec and in a step."""
+"""The fields that select pods. They can occur both in an experiment's `spec` and in a step."""
 
 _Namespace = Annotated[
     Name,
@@ -62,7 +62,7 @@ _Namespace = Annotated[
 
 
 def _reject_deployment_selector(selector: Any) -> Any:
-    # A Deployment nests its labels under these keys, and users may copy that syntax.
+    # A Kubernetes Deployment nests its selector under these keys, and users might copy that syntax by mistake.
     if isinstance(selector, Mapping) and selector.keys() & {"matchLabels", "matchExpressions"}:
         raise ValueError("the labels themselves, such as {app: web}")
     return selector
@@ -111,7 +111,10 @@ class PodSelection(SpecModel):
         return super().validate()
 
     def to_rule(self, namespace: str) -> PodRule:
-        """Return the selection in its resolved form. `namespace` is used if the selection names none."""
+        """Return the selection in the form that the replicated log stores.
+
+        `namespace` is the default, which applies if the selection has no namespace of its own.
+        """
         effective_namespace = self.namespace or namespace
         return PodRule(
             effective_namespace,
@@ -144,7 +147,7 @@ class TargetPods(PodSelection):
         return super().validate()
 
     def to_rule(self, namespace: str) -> PodRule:
-        """Return the selection in its resolved form, including the pod names."""
+        """Return the selection like `PodSelection.to_rule`, and add the pod names."""
         return replace(super().to_rule(namespace), names=tuple(self.names or ()))
 
 
@@ -158,10 +161,10 @@ class TargetService(PodSelection):
     ] = {}
 
     def to_rule(self, namespace: str) -> PodRule:
-        """Return the selection in its resolved form, including the service's name."""
+        """Return the selection like `PodSelection.to_rule`, and add the service's name."""
         return replace(super().to_rule(namespace), service=self.name)
 
 
 def validate_pod_targets(pods: TargetPods | None, services: list[TargetService]) -> Violation | None:
-    """Check that targets are given as pods or as services, but not as both."""
+    """Check that `targetPods` and `targetServices` are not both set."""
     return ExclusiveFields(("targetPods", "targetServices")) if pods is not None and services else None

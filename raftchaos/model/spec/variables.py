@@ -1,8 +1,8 @@
-"""The `variables` of an experiment, and the substitution of `{{ expression }}` in its other fields.
+"""The `variables` of an experiment, and the substitution of `{{ expression }}` in the experiment's other fields.
 
-The user who runs a file can override its variables. Environment variables are read only on that user's machine. The
-peer that receives the document substitutes all expressions before it validates anything else, so the replicated log
-contains only values.
+The user who runs an experiment file can override its variables. Environment variables are read only on that user's
+machine. The raftchaos server that receives the document substitutes all expressions before it validates anything else,
+so the cluster's replicated log contains no unsubstituted `{{ ... }}` expressions.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ from raftchaos.model.schema.violations import (
 )
 
 FROM_ENVIRONMENT_KEY: Final = "fromEnvironment"
-"""The key of a variable that is read from the user's environment, as in `{fromEnvironment: REGION, default: eu-1}`."""
+"""The key that makes a variable take its value from the user's environment.
+
+An example is `{fromEnvironment: REGION, default: eu-1}`. Such a mapping is called an *environment reference*.
+"""
 VARIABLE_RULE: Final = "letters, digits and _, not starting with a digit, and not a reserved word"
 
 MAX_EXPRESSION_CHARS_SHOWN: Final = 60
@@ -38,7 +41,7 @@ class VariableOverrides(NamedTuple):
     """The values that a user supplies for the variables of a file."""
 
     settings: Mapping[str, Any] = {}
-    """Values by variable name, which take precedence over the file.
+    """Values by variable name, as given with `--set`. They take precedence over the values in the file.
 
     A string is converted to the type that the variable has in the file: `1.30` remains a string if the file has a
     string, and becomes a number if the file has a number.
@@ -53,21 +56,22 @@ def is_variable_name(name: str) -> bool:
 
 
 def validate_has_value(value: Any) -> Violation | None:
-    """Check that a variable has been given its value."""
+    """Check that a variable has a value, rather than null or an unresolved environment reference."""
     if value is None:
         return MissingField("a value, here or with --set NAME=VALUE")
     if not isinstance(value, Mapping) or FROM_ENVIRONMENT_KEY not in value:
         return None
     if not _is_environment_reference(value):
         return InvalidValue("{fromEnvironment: NAME, default: VALUE}")
-    # `apply_overrides` replaces every reference that has a default, so this document did not pass through it.
+    # `apply_overrides` resolves every reference that has a default. If one remains, the document was submitted without
+    # that step, which only `raftchaos run` performs.
     if "default" in value:
         return InvalidValue("a plain value: only `raftchaos run` reads environment variables")
     return MissingField("a default, --set NAME=VALUE, or this variable in the environment of `raftchaos run`")
 
 
 def apply_overrides(data: Any, overrides: VariableOverrides) -> Any:
-    """Return a document in which the variables are replaced by the user's settings and environment."""
+    """Return a document whose variables have the values from the user's settings and environment, where given."""
     spec = data.get("spec") if isinstance(data, Mapping) else None
     if not isinstance(spec, Mapping) or not isinstance(variables := spec.get("variables"), Mapping):
         return data
@@ -81,10 +85,11 @@ def apply_overrides(data: Any, overrides: VariableOverrides) -> Any:
 
 
 def _coerce_override(override: Any, file_value: Any) -> Any:
-    """Convert an override that was typed as a string, guided by the variable's value in the file.
+    """Convert a string override to the appropriate type, based on the variable's value in the file.
 
-    Unless the file has a string, the override is parsed as JSON if possible. If parsing would change how a number is
-    written, as from `1.30` to `1.3`, the override is converted only if the file has a number.
+    If the file's value is a string, the override stays a string. Otherwise, the override is parsed as JSON if possible.
+    There is one exception: if parsing would change how a number is written, as from `1.30` to `1.3`, the override stays
+    a string unless the file's value is a number.
     """
     file_value = file_value.get("default") if _is_environment_reference(file_value) else file_value
     if not isinstance(override, str) or isinstance(file_value, str):
@@ -117,9 +122,11 @@ def render_document(
 ) -> tuple[dict[str, Any], Origin]:
     """Substitute all expressions in the `spec` of a document.
 
+    `origin` and `prefix` locate the document for error messages: `prefix` is the path of `data` within `origin`.
+
     Returns:
-        The new document, and its origin. The origin marks values whose expression failed as unreadable, which
-        suppresses follow-up errors.
+        The new document and a new origin. In that origin, each value whose expression failed is marked as unreadable,
+        so that no follow-up errors are reported for the value.
     """
     spec = data.get("spec")
     if not isinstance(spec, Mapping):
@@ -135,7 +142,7 @@ def render_document(
 
 
 class _Renderer(Struct):
-    """The state of the substitution in one document, with limits on the number and size of its expressions."""
+    """A renderer for the expressions of one document. It limits their number and the total size of their values."""
 
     origin: Origin
     problems: Problems
@@ -156,7 +163,11 @@ class _Renderer(Struct):
         return value
 
     def _render_string(self, text: str, path: Path) -> Any:
-        """Substitute the expressions in a string. If it is exactly one expression, the value keeps its type."""
+        """Substitute the expressions in a string.
+
+        If the string consists of exactly one expression, return the expression's value without converting it to a
+        string.
+        """
         prefix, *segments = text.split("{{")
         parts = [prefix]
         for segment in segments:

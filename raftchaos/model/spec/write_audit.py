@@ -22,7 +22,7 @@ RECORD_PLACEHOLDER: Final = "{record}"
 """The placeholder in a load's requests that is replaced by the name of a record."""
 
 Defect = Literal["lost", "doubled", "outOfOrder"]
-"""A way in which the store can mishandle a confirmed write."""
+"""A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
 
 _PATH_PATTERNS: Final = {
     "redis": r"(/\d{0,4})?",
@@ -107,7 +107,11 @@ class WriteAuditSpec(SpecModel):
     ] = 15.0
 
     def validate_for(self, url: str, request: str) -> Violation | None:
-        """Check that the audit suits a load with this URL. `request` joins the load's URL, body and header values."""
+        """Check that the audit can be used with a load that sends its requests to `url`.
+
+        `request` is the load's URL, body and header values, joined into one string. It is searched for
+        `RECORD_PLACEHOLDER`.
+        """
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
             return FieldConflict(f"ledger.read with the same protocol as url ({protocol})")

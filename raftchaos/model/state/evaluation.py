@@ -1,7 +1,8 @@
-"""The leader's evaluation of the service under test, as the replicated state stores it.
+"""The results of evaluating the service under test, which the cluster's leader stores in the replicated state.
 
-The *steady state* is the set of conditions that a healthy service meets. *Probes* check it, and a *breach* is a
-violation of it.
+The *steady state* is the set of conditions that a healthy service meets, and a *breach* is a violation of these
+conditions. A *probe* is a repeated check of the steady state. A *traffic probe* evaluates observed requests instead of
+sending its own. A *task* is an experiment that the cluster has accepted.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from raftchaos.records.record import Count, Finite, Record
 
 
 class ResponseTimePercentiles(Record, frozen=True, array_like=True):
-    """Percentiles of a probe's response times in one phase, in milliseconds."""
+    """Percentiles of a probe's response times before, during or after the faults, in milliseconds."""
 
     p50: Count
     p95: Count
@@ -39,9 +40,9 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     latest_value: Finite | None = None
     """The numeric value of the latest response, if the probe extracts one."""
     counts_during_faults: CountsUnderFaults = CountsUnderFaults()
-    """The counts while faults were active."""
+    """The numbers of all results and of failed results, and the longest outage, while faults were active."""
     latency_before: ResponseTimePercentiles | None = None
-    """The response times before the first fault, or None if there are none."""
+    """The response times before the first fault, or None if none were measured."""
     latency_during: ResponseTimePercentiles | None = None
     """The response times while faults were active."""
     latency_after: ResponseTimePercentiles | None = None
@@ -49,14 +50,14 @@ class StoredProbeSummary(Record, frozen=True, omit_defaults=True):
     latency_limit_ms: Count = 0
     """The limit on the response time, or 0 if there is none."""
     counts_since_first_fault: CountsUnderFaults = CountsUnderFaults()
-    """The counts from the first fault to the end of the task, including the time between faults."""
+    """The same counts from the first fault to the end of the task, including the time between faults."""
 
 
 class StoredAssertionResult(Record, frozen=True, omit_defaults=True):
     """The result of one assertion."""
 
     name: Annotated[str, Meta(max_length=2 * limits.MAX_NAME_LENGTH)]
-    """The name of the assertion, as the document words it."""
+    """A description of the assertion in the document's own terms."""
     kind: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     """The kind of assertion, as a value of `AssertionKind`."""
     reason: AssertionReason | Abridged
@@ -68,7 +69,7 @@ class BreachLocation(Record, frozen=True, array_like=True):
     """The step and the time at which a service lost its steady state."""
 
     step: Count
-    """The index of the step that the service did not survive."""
+    """The index of the step during which the breach occurred."""
     at_ms: Count
     """The time of the breach, in milliseconds since the epoch."""
     after_ms: Count
@@ -76,7 +77,7 @@ class BreachLocation(Record, frozen=True, array_like=True):
 
 
 class Evaluation(Record, frozen=True, omit_defaults=True):
-    """The evaluation of a task's service.
+    """The evaluation of the service during one task.
 
     If `recovery_failure`, `inconclusive_reason` and `breach` are all None, the steady state held.
     """
@@ -92,7 +93,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     breach: BreachLocation | None = None
     """The step and time of the breach. None if no breach was observed."""
     fault_summary: SteadyStateReason | None = None
-    """A summary of how long the faults were active, and how many requests were bad in that time."""
+    """A summary of how long the faults were active, and how many requests failed or were too slow in that time."""
     probes: tuple[StoredProbeSummary, ...] = ()
     assertions: tuple[StoredAssertionResult, ...] = ()
     """The results of the assertions, in the order of the document."""

@@ -1,6 +1,8 @@
 """The events of a cluster.
 
-Events are derived from *commands*, the entries of the replicated log, so every peer reports the same sequence.
+Events are derived from *commands*, the entries of the replicated log. Every peer (member of the cluster) therefore
+reports the same sequence. A *task* is an experiment that the cluster has accepted, and a *run* is one step of a task on
+one node.
 """
 
 from __future__ import annotations
@@ -26,15 +28,17 @@ class EventType(StrEnum):
     SCHEDULE_FIRED = "scheduleFired"
     """A schedule was due, whether or not it started a task."""
     HOOK_CALLED = "hookCalled"
-    """A task's hook was called, whether or not it succeeded."""
+    """A hook (an action before or after a task's faults) was called, whether or not it succeeded."""
     WEAK_SPOT_FOUND = "weakSpotFound"
     """An automatic search has confirmed a weak spot: a minimal set of faults that breaks the service."""
     HALTED = "halted"
     """An emergency stop has begun."""
     RESUMED = "resumed"
+    """An emergency stop has ended."""
     TOKEN_CREATED = "tokenCreated"
     TOKEN_REVOKED = "tokenRevoked"
     AUTHORITY_CHANGED = "authorityChanged"
+    """The trusted certificate authorities (CAs) have changed, or a different one now signs certificates."""
 
 
 class Event(Record, frozen=True):
@@ -47,6 +51,7 @@ class Event(Record, frozen=True):
     number: int
     type: EventType
     wall_ms: int
+    """The wall-clock time of the command, in milliseconds since the Unix epoch."""
     task: str = ""
     run: str = ""
     node: str = ""

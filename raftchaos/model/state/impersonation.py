@@ -16,10 +16,10 @@ _Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
 
 
 class Impersonation(Record, frozen=True, omit_defaults=True):
-    """The Kubernetes identity behind an experiment.
+    """The Kubernetes user on whose behalf an experiment was submitted.
 
-    The identity only restricts an experiment and never grants rights. In every namespace that the experiment affects,
-    this user must also be allowed to create ChaosOrchestrations.
+    This identity can only restrict an experiment, and never grants it additional rights. The user must be allowed to
+    create ChaosOrchestration resources (experiments) in every namespace that the experiment affects.
     """
 
     user: _Text = ""
@@ -27,8 +27,8 @@ class Impersonation(Record, frozen=True, omit_defaults=True):
     uid: _Text = ""
     groups: Annotated[tuple[_Text, ...], Meta(max_length=MAX_GROUPS)] = ()
     extra: Mapping[str, tuple[_Text, ...]] = field(default_factory=dict)
-    """The additional attributes that the API server has for the user, which authorizers may consult."""
+    """The API server's additional attributes for the user. Kubernetes authorizers may consult them."""
     within: _Text = ""
-    """If the user is unknown, the experiment may affect only this namespace."""
+    """The only namespace that the experiment may affect, or "" for no such limit. Set only if the user is unknown."""
     spared: tuple[_Text, ...] = ()
-    """The namespaces whose pods must not be affected."""
+    """The protected namespaces, whose pods the experiment must not affect."""

@@ -1,6 +1,7 @@
-"""The nodes of a cluster. A *node* is the record of a peer in the cluster's replicated registry.
+"""The nodes of a cluster.
 
-A *run* is one step of a task on one node.
+A *peer* is a running raftchaos instance. A *node* is the record that represents a peer in the cluster's replicated
+registry. A *run* is one step of an experiment on one node.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ class NodeStatus(StrEnum):
 
 
 class NodeIncident(Record, frozen=True, array_like=True):
-    """A period in which a node was unhealthy, or the instant at which its peer restarted."""
+    """A period in which a node was unhealthy, or the instant at which the node's peer restarted."""
 
     reason: str
     """The reason why the node was degraded, or why its runs were ended (see `raftchaos.core.fsm.run_reasons`)."""
@@ -45,9 +46,10 @@ class Node(Record, frozen=True):
     api_address: str
     status: NodeStatus = NodeStatus.ACTIVE
     drained: bool = False
+    """Whether the node has been drained, so that it gets no new runs."""
     labels: dict[str, str] = field(default_factory=dict)
     capabilities: tuple[str, ...] = ()
-    """The features of the node's host, under the names that faults list in `needs`."""
+    """The features that the node's host provides. Each fault type lists the features that it requires in `needs`."""
     proxies: tuple[str, ...] = ()
     """The names of the node's proxies."""
     recently_used_proxies: tuple[str, ...] = ()
@@ -63,7 +65,7 @@ class Node(Record, frozen=True):
     notifiers: tuple[str, ...] = ()
     """The names of the notification receivers, such as webhooks, that the node calls while it is the leader."""
     environment: str = ""
-    """The only environment whose experiments the node accepts, or "" if it accepts all."""
+    """The deployment environment, such as "prod". If it is set, the node accepts only experiments for it."""
     incidents: tuple[NodeIncident, ...] = ()
     """The most recent incidents, oldest first."""
 

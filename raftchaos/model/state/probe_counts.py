@@ -1,7 +1,10 @@
 """The counters that summarize a probe's results while faults were active.
 
-A *probe* is a repeated check of a service's health. The counters are separate from `raftchaos.model.state.evaluation`,
-so that clients need not import `raftchaos.model.reasons`.
+A *probe* is a repeated check of a service's health. A *traffic probe* evaluates observed requests instead of sending
+its own.
+
+The counters are not defined in `raftchaos.model.state.evaluation`, because that module imports
+`raftchaos.model.reasons`. API clients can thus use the counters without importing that package.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ class CountsUnderFaults(Record, frozen=True, array_like=True):
     """The results of a probe while faults were active."""
 
     asked: Count = 0
-    """The number of probe results or, for a traffic probe, of requests."""
+    """The total number of results. For a traffic probe, the total number of requests."""
     bad: Count = 0
     """The number of failed results or requests."""
     outage_ms: Count = 0

@@ -1,22 +1,23 @@
-"""The ways in which a probe, a hook, a request of a load, or a write audit can fail.
+"""The ways in which a probe, a hook, a load request, or a write audit can fail.
 
 A *probe* is a repeated check of a service's health, and a *hook* is an action before or after the faults. A *load* is a
 stream of requests that raftchaos itself sends. A *write audit* (`ledger` in documents) is a check in which a load
-writes numbered records to a data *store*, and reads them back after the faults.
+writes numbered records to a data *store*, and reads them back after the faults. A *peer* is a running raftchaos
+instance.
 
-Each kind of failure is a frozen struct with its facts and a stable `code`, under which it appears in the log and in
-JSON. There are two families:
+Each kind of failure is a frozen struct whose fields hold the details. A stable `code` identifies the kind in the
+replicated log and in JSON. There are two families:
 
-- A `ServiceFailure` counts against the service: it answered wrongly, late or not at all.
-- A `MeasurementFailure` says nothing about the service: raftchaos could not check it.
+- A `ServiceFailure` counts against the service, which responded incorrectly, late or not at all.
+- A `MeasurementFailure` says nothing about the service, because raftchaos could not check the service.
 
 Failures come from a sandboxed process that reads untrusted responses, and they end up in the replicated log and in
 reports. Their size is therefore bounded (see `FailureText`). They never hold the URL, headers or body of a request,
 which may contain secrets.
 
-To add a kind, define its struct here, add it to `ProbeFailure`, and give it a sentence in
-`raftchaos.model.reasons.probe_failure_text`; mypy reports an error if the sentence is missing. Codes and field names
-are part of the API and of the stored formats.
+To add a kind, define its struct here, add it to `ProbeFailure`, and give it a message in
+`raftchaos.model.reasons.probe_failure_text`; mypy reports an error if the message is missing. Codes and field names are
+part of the API and of the stored formats.
 """
 
 from __future__ import annotations
@@ -29,20 +30,26 @@ from msgspec.structs import force_setattr
 from raftchaos.records.record import Count, Finite, Integer, Record
 
 MAX_TEXT_BYTES: Final = 200
-"""The size limit of each text in a failure, and of the sentence that describes it."""
+"""The size limit of each string in a failure. It also applies to the message that describes the failure."""
 MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
-"""The size limit of an encoded failure: three texts, plus its code and field names."""
+"""The size limit of an encoded failure. It is large enough for three strings, the code and the field names."""
 MAX_EXCERPT_LENGTH: Final = 60
 """The number of characters that a failure quotes from a response: enough to recognize the response in one line."""
 _ELLIPSIS: Final = "…"
 
 FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
-"""A string in a failure. The constructor truncates it, so that a long response cannot make the failure undecodable."""
+"""A string in a failure.
+
+Decoding rejects longer strings, so the constructor of a failure truncates them to `MAX_TEXT_BYTES`.
+"""
 FailureTexts = Annotated[tuple[FailureText, ...], Meta(max_length=MAX_TEXT_BYTES)]
-"""A list of texts in a failure. The constructor keeps as many as fit into `MAX_TEXT_BYTES`, and at least one."""
+"""A tuple of strings in a failure.
+
+The constructor of a failure keeps as many strings as fit into `MAX_TEXT_BYTES` together, and at least one.
+"""
 
 PendingOperation = Literal["secret", "certificates", "dns", "monitoring", "kubernetes", "processes", "file", "cpu"]
-"""Something other than the service that a probe can be waiting for when its time is up."""
+"""What a probe can be waiting for when it times out, other than the service."""
 
 
 def truncate_text(text: str) -> str:
@@ -67,7 +74,8 @@ def _truncate_texts(texts: tuple[str, ...]) -> tuple[str, ...]:
 
 def excerpt(text: str) -> str:
     """Return the beginning of a text as a single line, for a failure to quote."""
-    # Collapsing the whitespace of a whole response would be slow. This much is enough for indented HTML or JSON.
+    # Collapsing the whitespace of a whole response would be slow, so only a prefix is processed. Four times the excerpt
+    # length leaves enough text even if the response is indented HTML or JSON.
     line = " ".join(text[: 4 * MAX_EXCERPT_LENGTH].split())
     if len(line) <= MAX_EXCERPT_LENGTH:
         return line
@@ -75,7 +83,7 @@ def excerpt(text: str) -> str:
 
 
 class _TaggedFailure(Record, frozen=True, tag_field="code"):
-    """The base of all failures, which bounds their texts."""
+    """The base of all failures. Its constructor truncates the strings in their fields."""
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
@@ -117,13 +125,13 @@ class HostNotFound(ServiceFailure, frozen=True, tag="hostNotFound"):
 
 
 class ConnectFailed(ServiceFailure, frozen=True, tag="connectFailed"):
-    """Connecting failed for another reason, which `error` gives in the words of the operating system."""
+    """Connecting failed for a reason that has no class of its own. `error` is the operating system's message."""
 
     error: FailureText
 
 
 class ClosedAfterAccept(ServiceFailure, frozen=True, tag="closedAfterAccept"):
-    """The connection was accepted and closed at once, as by a load balancer without a backend."""
+    """The connection was accepted and closed immediately, for example by a load balancer without a backend."""
 
 
 class TlsHandshakeFailed(ServiceFailure, frozen=True, tag="tlsHandshakeFailed"):
@@ -147,7 +155,7 @@ class ClosedWithoutResponse(ServiceFailure, frozen=True, tag="closedWithoutRespo
 
 
 class ConnectionBroken(ServiceFailure, frozen=True, tag="connectionBroken"):
-    """The request failed in another way.
+    """The request failed in a way that no other class describes.
 
     Only the type of the exception is recorded, because the exception's message may contain the URL.
     """
@@ -179,7 +187,7 @@ class SlowResponse(ServiceFailure, frozen=True, tag="slowResponse"):
 
 
 class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
-    """The HTTP status is none of the `expected` codes and classes, such as "200" and "2xx"."""
+    """The HTTP status matches nothing in `expected`, which lists codes such as "200" and classes such as "2xx"."""
 
     actual: Count
     expected: FailureTexts
@@ -188,11 +196,11 @@ class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
 
 
 class HeaderMismatch(ServiceFailure, frozen=True, tag="headerMismatch"):
-    """No value of a response header matches one of the `expected` glob patterns."""
+    """The response header `name` has no value that matches any of the `expected` glob patterns."""
 
     name: FailureText
     actual: FailureTexts
-    """Excerpts of its values; empty if the header is missing."""
+    """Excerpts of the header's values; empty if the header is missing."""
     expected: FailureTexts
 
 
@@ -271,7 +279,7 @@ class MetricOutOfRange(ServiceFailure, frozen=True, tag="metricOutOfRange"):
     """A Prometheus query returned a value that is not above, below or equal to `bound`, as `comparison` requires."""
 
     actual: Finite | Literal["inf", "-inf"]
-    """Infinities are texts, because JSON has no number for them."""
+    """The value that the query returned. Infinities are strings, because JSON cannot represent them as numbers."""
     comparison: Literal["above", "below", "equals"]
     bound: Finite
     labels: FailureText = ""
@@ -294,7 +302,7 @@ class HealthScoreTooLow(ServiceFailure, frozen=True, tag="healthScoreTooLow"):
 
 
 class UnexplainedAnomaly(ServiceFailure, frozen=True, tag="unexplainedAnomaly"):
-    """The analyst, the process that watches a node's metrics, detected an anomaly that no fault explains."""
+    """Analysis of a node's metrics detected an anomaly that no fault explains."""
 
     summary: FailureText
 
@@ -310,7 +318,7 @@ class MeasurementTimeout(MeasurementFailure, frozen=True, tag="measurementTimeou
 
 
 class UnsupportedProbe(MeasurementFailure, frozen=True, tag="unsupportedProbe"):
-    """The probe has a type or a parameter that only a later release knows."""
+    """The probe has a type or a parameter that requires a newer release of raftchaos."""
 
 
 class AddressForbidden(MeasurementFailure, frozen=True, tag="addressForbidden"):
@@ -339,7 +347,11 @@ class CertificatesUnreadable(MeasurementFailure, frozen=True, tag="certificatesU
 
 
 class SecretUnavailable(MeasurementFailure, frozen=True, tag="secretUnavailable"):
-    """The peer cannot provide a secret for a request header. `error` is set if its file is unreadable."""
+    """The peer cannot provide the secret `name` for a request header.
+
+    `host` is the host to which the request is sent. If the secret's file is unreadable, `error` is the operating
+    system's message.
+    """
 
     host: FailureText
     name: FailureText
@@ -348,20 +360,23 @@ class SecretUnavailable(MeasurementFailure, frozen=True, tag="secretUnavailable"
 
 
 class FileUnreadable(MeasurementFailure, frozen=True, tag="fileUnreadable"):
-    """The file of a probe cannot be read."""
+    """The file that the probe checks cannot be read."""
 
     path: FailureText
     error: FailureText
 
 
 class FileModifiedInFuture(MeasurementFailure, frozen=True, tag="fileModifiedInFuture"):
-    """The age of a file is unknown, because the clock was set back after it was modified."""
+    """The age of a file is unknown, because the clock was set back after the file was modified."""
 
     ahead_seconds: Finite
 
 
 class HelperFailed(MeasurementFailure, frozen=True, tag="helperFailed"):
-    """A helper of the sandbox could not run a command, list processes or pods, or read a secret."""
+    """A helper process failed to run a command, list processes or pods, or read a secret.
+
+    Helper processes perform these operations on behalf of the sandboxed probe process.
+    """
 
     error: FailureText
 
@@ -392,7 +407,7 @@ class EvaluationTimeout(MeasurementFailure, frozen=True, tag="evaluationTimeout"
 
 
 class PatternTooExpensive(MeasurementFailure, frozen=True, tag="patternTooExpensive"):
-    """The text is too long to be searched completely with such a large regular expression."""
+    """The text could not be searched completely, because it is too long for a regular expression of this size."""
 
     error: FailureText
 
@@ -410,7 +425,7 @@ class JsonBodyTooLarge(MeasurementFailure, frozen=True, tag="jsonBodyTooLarge"):
     limit_bytes: Count
 
 
-# Prometheus or Alertmanager could not say how the service is doing.
+# Prometheus or Alertmanager did not provide a usable result.
 
 
 class MonitoringUnreachable(MeasurementFailure, frozen=True, tag="monitoringUnreachable"):
@@ -480,7 +495,7 @@ class AlertExpired(MeasurementFailure, frozen=True, tag="alertExpired"):
     """An alert disappeared from Alertmanager because it expired, not because Prometheus resolved it."""
 
 
-# A request of a load failed, or was not sent.
+# A load request failed, or was not sent.
 
 
 class ErrorStatus(ServiceFailure, frozen=True, tag="errorStatus"):
@@ -490,7 +505,7 @@ class ErrorStatus(ServiceFailure, frozen=True, tag="errorStatus"):
 
 
 class TooManyOpenRequests(ServiceFailure, frozen=True, tag="tooManyOpenRequests"):
-    """The request was dropped, because `limit` earlier ones were still waiting for the service."""
+    """The request was not sent, because `limit` earlier requests were still waiting for the service."""
 
     limit: Count
 
@@ -512,7 +527,7 @@ class SenderOverloaded(MeasurementFailure, frozen=True, tag="senderOverloaded"):
 
 
 class SenderWithoutLease(MeasurementFailure, frozen=True, tag="senderWithoutLease"):
-    """This node may not send requests, because it has no lease (a time-limited permission from the leader)."""
+    """The request was not sent, because this node has no lease (a time-limited permission from the leader)."""
 
 
 StoreFailure = (
@@ -525,14 +540,14 @@ StoreFailure = (
     | HelperFailed
     | SenderWithoutLease
 )
-"""A failure of one write to the store of a write audit, or of one attempt to read it."""
+"""A failure of one attempt to write to, or read from, the store of a write audit."""
 
 
 # Some or all of the writes of a write audit could not be verified.
 
 
 class NothingToVerify(MeasurementFailure, frozen=True, tag="nothingToVerify"):
-    """No write was confirmed. `cause` is why the last write failed, or None if no write was sent."""
+    """The store confirmed no write. `cause` is the failure of the last write, or None if no write was sent."""
 
     cause: StoreFailure | None
 
@@ -548,23 +563,27 @@ class ReadBackTimeout(MeasurementFailure, frozen=True, tag="readBackTimeout"):
 
 
 class RecordsStillAppearing(MeasurementFailure, frozen=True, tag="recordsStillAppearing"):
-    """Missing records were still appearing in the store when the time was up."""
+    """Records that were missing at first were still appearing in the store when the time limit was reached."""
 
 
 class NewestRecordsMissing(MeasurementFailure, frozen=True, tag="newestRecordsMissing"):
-    """The list of records ends early: either the rest is lost, or the response is only the first page."""
+    """The list that was read back lacks the records after number `last_record`.
+
+    Either these records are lost, or the response is only the first page of the list.
+    """
 
     last_record: Count
 
 
 class RecordsDisappearing(MeasurementFailure, frozen=True, tag="recordsDisappearing"):
-    """Each reading lists fewer records: either records are being lost, or the response is only the latest page."""
+    """Each read returns fewer records. Either records are being lost, or the response is only the latest page."""
 
 
 class NoRecordsListed(MeasurementFailure, frozen=True, tag="noRecordsListed"):
-    """The response to `ledger.read` names none of the confirmed records, so its URL is probably wrong."""
+    """The response from the `ledger.read` URL contains none of the confirmed records, so the URL is probably wrong."""
 
     confirmed: Count
+    """The number of writes that the store confirmed."""
 
 
 class TooManyWrites(MeasurementFailure, frozen=True, tag="tooManyWrites"):
@@ -636,4 +655,4 @@ ProbeFailure = (
     | NoRecordsListed
     | TooManyWrites
 )
-"""Any failure. Success is None."""
+"""Any failure. Functions that return a failure return None on success."""
