@@ -1,4 +1,7 @@
-"""The `command`, `process` and `file` probes, which inspect the node on which they run."""
+"""The `command`, `process` and `file` probes, which inspect the machine on which raftchaos runs.
+
+A *probe* is a repeated check of a service, and a *prober* is the object that performs the checks of one probe.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ from raftchaos.probes.unprivileged_ops import read_public_file
 
 
 class CommandProber(Prober):
-    """The prober for `command` probes, which run an executable from the peer's plug-in directory."""
+    """The prober for `command` probes, which run an executable from raftchaos's plug-in directory."""
 
     def __init__(self, _: CommandParameters, expect: CommandExpected, access: ProbeAccess) -> None:
         self._expect = expect
@@ -74,7 +77,7 @@ class ProcessProber(Prober):
 
 
 class FileProber(Prober):
-    """The prober for `file` probes, which inspect a file that every user may read."""
+    """The prober for `file` probes, which inspect a world-readable file."""
 
     def __init__(self, parameters: FileParameters, expect: FileExpected, access: ProbeAccess) -> None:
         self._path = parameters.path

@@ -1,9 +1,11 @@
-"""The operations of probes that need the rights of the peer's user.
+"""Probe operations that must run outside the sandbox, as the OS user that runs raftchaos.
 
 A *probe* is a repeated check of a service, and normally runs in a sandboxed process. The operations in this module read
-secrets, run commands, count processes, and list pods with the peer's service account. The sandboxed process only names
-a probe, and cannot choose the arguments. The experiment's definition of that probe determines the operation, and only
-the data that the probe needs is returned.
+secrets, run commands, count processes, and list pods with raftchaos's Kubernetes service account.
+
+The sandboxed process sends only a probe's *key* (its unique ID). The operation and its arguments come from the probe's
+definition in the experiment, so the sandboxed process cannot choose them. That process receives only the data that the
+probe needs.
 """
 
 from __future__ import annotations
@@ -74,15 +76,15 @@ async def _run_command(argv: list[str], key: str, policy: ProbePolicy) -> tuple[
     Any process that the command leaves behind in its process group is killed.
     """
     path = plugin_executable(policy.plugin_dir, argv[0], for_owner=True)
-    options, variables = run_as_owner_options(path)
+    process_options, owner_environment = run_as_owner_options(path)
     process = await spawn.start_async(
         [str(path), *argv[1:]],
-        spawn.minimal_environment({**variables, "RAFTCHAOS_ID": key}),
+        spawn.minimal_environment({**owner_environment, "RAFTCHAOS_ID": key}),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         cwd=path.parent,
         start_new_session=True,
-        **options,
+        **process_options,
     )
     output = await spawn.wait_for_output(process, _MAX_OUTPUT_BYTES)
     with contextlib.suppress(ProcessLookupError):

@@ -1,6 +1,9 @@
 """The `prometheus` and `alert` probes, which query a Prometheus server or an Alertmanager.
 
-If the monitoring server fails or has no data, the result is unknown, because that says nothing about the service.
+A *probe* is a repeated check of a service, and a *prober* is the object that performs the checks of one probe.
+
+If the monitoring server fails or has no data, nothing is known about the service. The prober then raises
+`ProbeUnavailableError`, which means that the probe has neither passed nor failed.
 """
 
 from __future__ import annotations
@@ -53,7 +56,10 @@ class _MonitoringProber(Prober):
         self._client = ServiceClient(access)
 
     def pending_operation(self) -> PendingOperation:
-        """Return the operation to which a timeout is attributed. A timeout is never the service's fault here."""
+        """Return the operation to which a timeout is attributed.
+
+        This is never None, because a slow monitoring server is not a failure of the monitored service.
+        """
         return self._client.pending_operation or "monitoring"
 
     async def _fetch(self, path: str, query: Iterable[tuple[str, str]]) -> HttpResponse:
@@ -83,10 +89,11 @@ class PrometheusProber(_MonitoringProber):
 
 
 class AlertProber(_MonitoringProber):
-    """The prober for `alert` probes, which check that no selected alert is firing.
+    """The prober for `alert` probes, which check that none of the alerts selected by name and labels is firing.
 
-    The prober reads the rules of a Prometheus server, because the rules reveal a misspelled alert name. A server that
-    has no rules endpoint is assumed to be an Alertmanager, whose alerts are read instead.
+    The prober reads a Prometheus server's alerting rules rather than only its alerts. It can thus detect a misspelled
+    alert name, which matches no rule. If the server has no rules endpoint, the prober assumes that it is an
+    Alertmanager and reads its alerts instead.
     """
 
     def __init__(self, parameters: AlertParameters, _expect: AlertExpected, access: ProbeAccess) -> None:
@@ -94,23 +101,26 @@ class AlertProber(_MonitoringProber):
         self._names = parameters.names or []
         self._labels = parameters.labels or {}
         self._alert_expires_at = 0.0
-        """The time at which the Alertmanager considers the firing alert resolved, unless Prometheus repeats it."""
+        """The time at which the Alertmanager expires the firing alert, unless Prometheus sends the alert again."""
         self._pending_start_times: dict[tuple[str, str], set[str]] = {}
         """The distinct times at which each alert became pending, by the alert's name and labels."""
 
     async def check(self) -> ProbeFailure | None:
         """Check that none of the alerts is firing."""
-        rules = await self._fetch("api/v1/rules", [("type", "alert"), *(("rule_name[]", name) for name in self._names)])
-        if rules.status != 404:
-            failure = call_with_cpu_limit(find_firing_alert, rules, self._names, self._labels)
-            if failure is None:
-                self._detect_flapping(rules)
-            return failure
-        alerts = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
-        failure, expires_at, updated_at = call_with_cpu_limit(
-            evaluate_alertmanager_alerts, alerts, self._names, self._labels
+        rules_response = await self._fetch(
+            "api/v1/rules", [("type", "alert"), *(("rule_name[]", name) for name in self._names)]
         )
-        # If the alert expired while Prometheus sent no updates at all, its absence does not mean that it was resolved.
+        if rules_response.status != 404:
+            failure = call_with_cpu_limit(find_firing_alert, rules_response, self._names, self._labels)
+            if failure is None:
+                self._detect_flapping(rules_response)
+            return failure
+        alerts_response = await self._fetch("api/v2/alerts", [("silenced", "false"), ("inhibited", "false")])
+        failure, expires_at, updated_at = call_with_cpu_limit(
+            evaluate_alertmanager_alerts, alerts_response, self._names, self._labels
+        )
+        # If Prometheus has updated no alert since this one expired, Prometheus may be down. The absence of the alert
+        # then does not prove that it was resolved.
         if failure is None and updated_at < self._alert_expires_at <= time.time():
             raise ProbeUnavailableError(AlertExpired())
         self._alert_expires_at = expires_at
@@ -119,9 +129,9 @@ class AlertProber(_MonitoringProber):
     def _detect_flapping(self, rules: HttpResponse) -> None:
         """Raise ProbeUnavailableError if an alert keeps becoming pending.
 
-        An alert whose condition comes and goes never fires, however unhealthy the service is. The probe therefore must
-        not pass. But a failure of this probe means that an alert has fired, which is not true either. The result is
-        thus unknown.
+        An alert whose condition is only intermittently true may never fire, even though the service is unhealthy. The
+        probe therefore must not pass. It must not fail either, because a failure means that an alert has fired. The
+        result is thus unknown.
         """
         for alert, pending_since in call_with_cpu_limit(list_pending_alerts, rules, self._names, self._labels):
             if alert in self._pending_start_times or len(self._pending_start_times) < _MAX_TRACKED_ALERTS:
@@ -177,7 +187,7 @@ def find_firing_alert(response: HttpResponse, names: list[str], labels: Labels) 
     """Return the first selected alert that is firing according to the rules of a Prometheus server.
 
     Raises:
-        ProbeUnavailableError: A name has no rule, or its rule cannot be evaluated.
+        ProbeUnavailableError: An alert in `names` has no rule, or Prometheus cannot evaluate its rule.
     """
     rules = [
         rule
@@ -218,11 +228,12 @@ def list_pending_alerts(response: HttpResponse, names: list[str], labels: Labels
 def evaluate_alertmanager_alerts(
     response: HttpResponse, names: list[str], labels: Labels
 ) -> tuple[AlertFiring | None, float, float]:
-    """Evaluate the alerts of an Alertmanager. Raises ProbeUnavailableError if the response is not JSON.
+    """Find a selected alert in an Alertmanager's response. Raises ProbeUnavailableError if it is not JSON.
 
     Returns:
-        Three values: the first selected alert or None, that alert's expiry time, and the time of the latest update of
-        any alert. An alert expires unless Prometheus sends it again. Times are seconds since the epoch, or 0.
+        A tuple of the first selected alert (or None), that alert's expiry time, and the time of the latest update of
+        any alert. An alert expires unless Prometheus sends it again. Times are seconds since the epoch, or 0 if there
+        is no such alert.
     """
     alerts = _parse_json(response)
     updated_at = max((_parse_timestamp(alert["updatedAt"]) for alert in alerts), default=0.0)

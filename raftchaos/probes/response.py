@@ -15,12 +15,12 @@ from raftchaos import limits
 
 _REDACTED: Final = "***"
 _WBITS_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
-"""With this value, zlib detects the format from the first bytes."""
+"""The `wbits` value with which zlib accepts both the gzip and the zlib format."""
 _COMPRESSED_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
 _CHARSETS: Final = {
     name: codecs.lookup(name) for name in ("utf-8", "us-ascii", "iso-8859-1", "iso-8859-15", "windows-1252", "utf-16")
 }
-"""The supported codecs. They are looked up at import time because the sandbox cannot load any later.
+"""The supported codecs. They are looked up at import time because the sandboxed process cannot load codecs later.
 
 Other codecs are excluded on purpose: some, such as punycode, take minutes to decode a mebibyte.
 """
@@ -59,12 +59,12 @@ async def read_response(response: aiohttp.ClientResponse, secrets: Sequence[str]
 def _decode_body(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:
     """Return the text of a body, and whether that text is complete.
 
-    Some servers compress a body although the request did not allow it. The body may then expand to a thousand times its
-    size, so only its beginning is decompressed.
+    Some servers compress a body even if the request asks for no compression. Such a body can expand to a thousand times
+    its size, so only its beginning is decompressed.
     """
     if response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
         decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
-        with contextlib.suppress(zlib.error):  # If the header is wrong, the body is used as it arrived.
+        with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
             body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
             is_complete = decompressor.eof
     text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")

@@ -48,7 +48,10 @@ PROBERS: Final[dict[str, Callable[[Any, Any, ProbeAccess], Prober]]] = {
 """The prober for each probe type that runs in this process. The main process handles the other types itself."""
 
 _MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
-"""The longest delay with which this process may notice a timeout and still attribute the timeout to the service."""
+"""The maximum delay between the expiry of a timeout and the moment at which this process notices it.
+
+After a longer delay, the timeout is attributed to a lack of CPU time on this machine, not to the service.
+"""
 
 
 class ProbeRunner:
@@ -90,7 +93,7 @@ class ProbeRunner:
 
 
 class _UnsupportedProber(Prober):
-    """The prober for a probe that only a newer release understands. Its result is always unknown."""
+    """The prober for a probe whose type or parameters require a newer release. It neither passes nor fails."""
 
     async def check(self) -> ProbeFailure | None:
         raise ProbeUnavailableError(UnsupportedProbe())
@@ -100,7 +103,8 @@ def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Pr
     """Create the prober for a probe.
 
     Args:
-        access: The prober's `ProbeAccess`, or a `ProbePolicy` under which it uses the rights of this process.
+        access: The interface through which the prober obtains sockets, files and secrets. If a `ProbePolicy` is passed
+            instead, the prober obtains them directly in this process, subject to that policy.
     """
     if probe.type not in PROBERS:
         return _UnsupportedProber()
@@ -127,7 +131,7 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
         failure = error.failure
     except TimeoutError:
         failure = _timeout_failure(probe, prober, time.monotonic() - started_at)
-    except Exception as error:  # An unforeseen response must not end the other probes.
+    except Exception as error:  # An unexpected error in one probe must not stop the other probes.
         log.exception("the probe %s could not be run", probe.name)
         failure = ProbeCrashed(repr(error))
     value = prober.measured_value
@@ -147,6 +151,6 @@ def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: floa
 
 
 async def run_probes(channel: MainProcessChannel, access: ProbeAccess) -> None:
-    """Run the probes that the main process assigns, until it disconnects."""
+    """Run the probes that the main process assigns, until the main process disconnects."""
     runner = ProbeRunner(access, lambda result: channel.send(ProbeReport((result,))))
     await channel.serve(ProbeAssignment, lambda message: runner.set_probes(message.probes), ProbeReport)

@@ -1,4 +1,4 @@
-"""Reads the secrets that probes send in HTTP headers from the peer's secret directory.
+"""Reads secrets from raftchaos's secret directory, so that probes can send them in HTTP headers.
 
 A *probe* is a repeated check of a service, such as an HTTP request.
 """
@@ -18,15 +18,16 @@ from raftchaos.probes.base import ProbeUnavailableError
 
 
 def read_secret_headers(secret_dir: Path | None, parameters: WebParameters) -> dict[str, str]:
-    """Return the headers of a request whose values come from secret files.
+    """Return the request headers that refer to secret files, with the content of each file as the value.
 
-    A secret is looked up in the subdirectory for the request's host. Otherwise, the author of an experiment could send
-    any secret to a host under their own control.
+    A request can use only the secrets in the subdirectory that is named after its host. Without this restriction, the
+    author of an experiment could send any secret to a host that they control.
 
     Raises:
         ProbeUnavailableError: The parameters are invalid, or a secret is missing or malformed.
     """
-    if violation := parameters.validate():  # An older release may have accepted these parameters.
+    # An older release may have accepted parameters that are invalid now.
+    if violation := parameters.validate():
         raise ProbeUnavailableError(
             HelperFailed(f"the probe's parameters are inconsistent, expected {format_expectation(violation)}")
         )

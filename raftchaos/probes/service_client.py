@@ -3,8 +3,8 @@
 A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate.
 
 Each client has its own worker for DNS lookups, so a lookup that hangs delays no other probe. All sockets come from a
-`ProbeAccess`, which enforces the peer's address policy. Errors are divided into failures of the service
-(`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).
+`ProbeAccess`, which enforces the *address policy*: the rules about which addresses raftchaos may connect to. Errors are
+divided into failures of the service (`ServiceUnreachableError`) and problems of this machine (`ProbeUnavailableError`).
 """
 
 from __future__ import annotations
@@ -61,7 +61,10 @@ Any other error means that the lookup itself failed.
 _KEEP_ALIVE_SECONDS: Final = 86_400.0
 """The time for which an idle keep-alive connection stays open."""
 _EARLY_CLOSE_SECONDS: Final = 0.05
-"""How long to watch whether the server closes a new connection. A proxy needs this time to try its own backend."""
+"""How long to wait for the server to close a new connection.
+
+If the server is a proxy, it needs this time to discover that its backend is down.
+"""
 _HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
 """The delay before the next address is tried in parallel, as RFC 8305 recommends."""
 
@@ -140,7 +143,7 @@ class ServiceClient:
 
     @property
     def pending_operation(self) -> PendingOperation | None:
-        """The preparatory operation of a request that is still in progress, such as a DNS lookup, or None."""
+        """The operation that a request is waiting for before it can be sent, such as a DNS lookup, or None."""
         if self._awaiting_secrets:
             return "secret"
         if self._certificate_worker.busy:
@@ -159,14 +162,15 @@ class ServiceClient:
     ) -> float:
         """Connect to one of the addresses, check that the connection stays open, and close it. Raises OSError.
 
-        A proxy or load balancer accepts a connection even if the service behind it is down, and then closes it
-        immediately. This method waits briefly to detect that.
+        A proxy or load balancer accepts a connection even if the service behind it is down, and then closes the
+        connection immediately. This method waits briefly to detect that.
 
         Args:
-            deadline: The caller's timeout for the service. It is disabled as soon as the connection is established.
+            deadline: The caller's timeout. It is disabled once the connection is established, so that the wait cannot
+                trigger it.
 
         Returns:
-            The seconds spent waiting after the connection was established, which are not the service's latency.
+            The duration of the wait in seconds. The caller should not count it as latency of the service.
         """
         loop = asyncio.get_running_loop()
         with await self._connect_socket(addresses) as connection:
@@ -244,14 +248,14 @@ class ServiceClient:
         """Send one HTTP request, and read the beginning of the response.
 
         Args:
-            key: The probe's key, which is needed to obtain its secrets.
+            key: The probe's unique ID, which is needed to obtain the probe's secrets.
             keep_alive: Whether to keep the connection open for the next request.
 
         Raises:
             ServiceUnreachableError: The service could not be reached, or did not respond with HTTP.
             ProbeUnavailableError: This machine could not send the request.
         """
-        # Compression is declined because a body can expand to a thousand times its size.
+        # Ask for an uncompressed response, because a compressed body can expand to a thousand times its size.
         headers = {"Accept-Encoding": "identity", "User-Agent": "raftchaos", PROBE_HEADER: "1"}
         headers |= {name: value for name, value in (parameters.headers or {}).items() if isinstance(value, str)}
         secret_headers = await self._fetch_secret_headers(parameters, key)
@@ -272,7 +276,7 @@ class ServiceClient:
             raise ServiceUnreachableError(request_failure(error)) from None
 
     async def _fetch_secret_headers(self, parameters: WebParameters, key: str) -> dict[str, str]:
-        """Return the headers whose values come from this peer's secret files."""
+        """Return the headers whose values come from secret files on this machine."""
         self._awaiting_secrets = parameters.uses_secret
         if not self._awaiting_secrets:
             return {}
@@ -301,14 +305,18 @@ class ServiceClient:
         return self._tls
 
     def _create_socket(self, address_info: AddrInfoType) -> socket.socket:
-        """Create the socket for a resolved address, so that the address policy applies regardless of the host name."""
+        """Return a socket that has started to connect to a resolved address.
+
+        The address policy is checked on the IP address, so that no host name can bypass it.
+        """
         *_, socket_address = address_info
         host, port, *_ = socket_address
         return self._access.start_connect(str(host), int(port))
 
     def local_failure(self, error: object) -> AddressForbidden | LocalNetworkError | None:
-        """Return why this machine did not attempt a connection, or None if it did."""
-        # If the host has other addresses that also failed, the combined error has a different type.
+        """Return the failure if `error` is due to the address policy or a lack of local resources, or else None."""
+        # This matches only if the policy blocked all addresses of the host. If another address failed for a different
+        # reason, the errors are combined into one of a different type.
         if isinstance(error, AddressBlockedError):
             return AddressForbidden(str(error.strerror))
         if isinstance(error, OSError) and error.errno in _LOCAL_RESOURCE_ERRNOS:
@@ -321,6 +329,7 @@ class ServiceClient:
             raise ProbeUnavailableError(failure) from None
         if isinstance(error, socket.gaierror) and error.errno not in _HOST_NOT_FOUND_ERRNOS:
             raise ProbeUnavailableError(ResolverFailed(str(error.strerror))) from None
+        # The resolver refuses a new lookup with an OSError while an earlier lookup still hangs.
         if isinstance(error, OSError) and self._resolver.worker.busy:
             raise ProbeUnavailableError(LocalNetworkError(error.strerror or str(error))) from None
 
@@ -332,8 +341,9 @@ def _create_tls_context(ca_certificates: str, verify: bool) -> ssl.SSLContext:
     Raises:
         ssl.SSLError: `ca_certificates` is not valid.
     """
+    # `ca_certificates` is empty if this machine has no trusted certificates.
     if verify:
-        return ssl.create_default_context(cadata=ca_certificates or None)  # A machine may have no trusted certificates.
+        return ssl.create_default_context(cadata=ca_certificates or None)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

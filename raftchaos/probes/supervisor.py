@@ -1,11 +1,12 @@
-"""The main process's supervisors for the child processes that run probes and send loads.
+"""Supervises the child processes that run probes and send loads. This module runs in the main process.
 
 A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate, and its *write audit*
-checks that confirmed writes can be read back. A *traffic bucket* holds a load's statistics of one second. Loads are
-sent only while the node holds a *lease*, a time-limited permission from the leader.
+checks that confirmed writes can be read back. A *traffic bucket* holds a load's statistics for one second. Each probe
+and each load is identified by a *key*. Loads are sent only while this node holds a *lease*, a time-limited permission
+from the cluster's leader.
 
-A child process is started when there is work for it, and is replaced if it dies. Its *assignment* lists all its current
-work.
+A child process is started when there is work for it, and is replaced if it dies. An *assignment* is a message that
+lists all current work of a child process.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from raftchaos.records.record import Record
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.child import ChildProcess
 
-_EXIT_GRACE_SECONDS: Final = 1.0  # A child process has this long to exit by itself.
+# When it is stopped, a child process has this long to exit before it is killed.
+_EXIT_GRACE_SECONDS: Final = 1.0
 
 
 class _OnDemandProcess(ChildProcess):
@@ -33,9 +35,10 @@ class _OnDemandProcess(ChildProcess):
 
     def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
         options = [*options, "--link-local"] if policy.allow_link_local else options
+        # `--closed` names a local port to which the child process must not connect.
         options = [*options, *(f"--closed={port}" for port in sorted(policy.blocked_ports))]
         command = spawn.python_command("-m", "raftchaos.probes", *options)
-        # Only the latest assignment matters.
+        # Each assignment replaces the previous one, so the queue needs to hold only the latest.
         super().__init__(name, command, max_queued=1, environment=spawn.sandbox_environment())
         self._clock = clock
         self._last_needed_at = clock.boot()
@@ -53,6 +56,7 @@ class _OnDemandProcess(ChildProcess):
     # ---- Lifecycle
 
     def _timeouts(self) -> tuple[int, float]:
+        """Return how many seconds the child process may stay silent, and how many it may take to exit."""
         return limits.PROBES_SILENCE_TIMEOUT, _EXIT_GRACE_SECONDS
 
     def _on_tick(self) -> None:
@@ -63,7 +67,7 @@ class _OnDemandProcess(ChildProcess):
             self._should_run.clear()
 
     def _on_process_lost(self, reason: str) -> None:
-        """Queue the assignment for the replacement process, or do not start one if there is no work."""
+        """Queue the current assignment for a replacement process. If there is no work, prevent the restart."""
         if (assignment := self._current_assignment()) is not None:
             self._enqueue(encode_frame(assignment))
         else:
@@ -73,8 +77,8 @@ class _OnDemandProcess(ChildProcess):
 class ProbeProcess(_OnDemandProcess):
     """The supervisor of the probe process, which runs each probe immediately and then at its interval.
 
-    No method waits for the process. While the process is dead or frozen, there are no results. Such a gap does not mean
-    that the service has failed.
+    No method blocks on the probe process. While that process is dead or frozen, no results arrive. Such a gap does not
+    mean that the service has failed.
     """
 
     def __init__(
@@ -98,7 +102,7 @@ class ProbeProcess(_OnDemandProcess):
             self._send_assignment(ProbeAssignment(self._probes))
 
     def prestart(self) -> None:
-        """Start the process before the first probe is assigned. It stops as usual if it stays idle."""
+        """Start the process before the first probe is assigned. The usual idle timeout still applies."""
         self._should_run.set()
 
     def _current_assignment(self) -> Record | None:
@@ -116,7 +120,8 @@ class ProbeProcess(_OnDemandProcess):
 class LoadProcess(_OnDemandProcess):
     """The supervisor of the load process, which sends loads while this node holds its lease.
 
-    Every lease renewal is forwarded, so the load process stops sending on time even if the main process is frozen.
+    Every lease renewal is forwarded to the load process. That process can therefore stop sending by itself when the
+    lease ends, even if the main process is frozen.
     """
 
     def __init__(self, clock: Clock, policy: ProbePolicy, on_bucket: Callable[[str, bytes], None]) -> None:
@@ -130,7 +135,7 @@ class LoadProcess(_OnDemandProcess):
         """Receives a load's key and each new report of its write audit."""
 
     def set_audits(self, audits: Mapping[str, WriteAuditRequest]) -> None:
-        """Replace the set of write audits, by load key. Audits that are not listed are discarded."""
+        """Replace the write audits with `audits`, which maps the key of each load to its audit."""
         if audits != self._audits:
             self._audits = dict(audits)
             self._send_assignment(self._build_assignment())
@@ -145,13 +150,13 @@ class LoadProcess(_OnDemandProcess):
             self._send_assignment(self._build_assignment())
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """Send the new end of the lease to the load process."""
+        """Handle a lease renewal: send the new end time to the load process. `epoch` is not used."""
         self._lease_end = end
         if self._loads or self._audits:
             self._send_assignment(self._build_assignment())
 
     def on_lapsed(self, epoch: int) -> None:
-        """Do nothing, because the load process detects the end of the lease by itself."""
+        """Ignore the expiry of the lease, because the load process detects it by itself."""
 
     def _current_assignment(self) -> Record | None:
         return self._build_assignment() if self._loads or self._audits else None

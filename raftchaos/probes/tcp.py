@@ -13,7 +13,7 @@ from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableErr
 
 
 class TcpProber(Prober):
-    """The prober for `tcp` probes. It opens a connection and closes it without sending anything."""
+    """Performs the checks of a `tcp` probe. Each check opens a connection and closes it without sending anything."""
 
     def __init__(self, parameters: TcpParameters, expect: TcpExpected, access: ProbeAccess) -> None:
         self._address = parse_address(parameters.address)
@@ -21,7 +21,7 @@ class TcpProber(Prober):
         self._client = ServiceClient(access)
 
     async def check(self) -> ProbeFailure | None:
-        """Open one connection and check how long that took."""
+        """Open one connection, and check how long it took to connect."""
         started_at = time.monotonic()
         try:
             # The connection is held open briefly to see whether the server closes it. That time is not latency.
@@ -31,5 +31,5 @@ class TcpProber(Prober):
         return check_latency(self._expect.below_ms, 1000 * (time.monotonic() - started_at - seconds_held_open))
 
     def pending_operation(self) -> PendingOperation | None:
-        """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""
+        """Return the operation that must finish before connecting, such as a DNS lookup, or None if there is none."""
         return self._client.pending_operation

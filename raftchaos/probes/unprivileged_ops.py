@@ -1,8 +1,8 @@
-"""The unprivileged operations of probes: connecting, resolving names and reading world-readable files.
+"""Probe operations that need no privileges: connecting, resolving host names and reading world-readable files.
 
 A *probe* is a repeated check of a service. Each operation checks permissions on the resolved address or the opened
-file, not on the host name or path. Otherwise the name could be redirected between the check and its use (a
-time-of-check to time-of-use race).
+file, not on the host name or path. Otherwise, an attacker could change what the host name or path refers to after the
+check (a time-of-check to time-of-use race).
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _PEM_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END C
 
 
 class AddressBlockedError(PermissionError):
-    """The policy of this peer forbids connections to an address. The message gives the reason."""
+    """The `ProbePolicy` forbids connections to an address. The message gives the reason."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(errno.EACCES, reason)
@@ -52,7 +52,7 @@ class ConnectingSocket(socket.socket):
     """A non-blocking socket whose connection attempt has already started."""
 
     def connect(self, address: Any) -> None:
-        """Report that the attempt is in progress, so that the event loop waits for it."""
+        """Ignore `address` and raise EINPROGRESS, so that the event loop waits for the attempt already started."""
         raise BlockingIOError(errno.EINPROGRESS, os.strerror(errno.EINPROGRESS))
 
 
@@ -64,8 +64,9 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         OSError: The attempt failed immediately.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    # Connecting a UDP socket sends nothing, but reveals the address to which the kernel would really connect.
     with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
-        udp_socket.connect((host, port))  # This sends nothing, but makes the kernel reveal the real destination.
+        udp_socket.connect((host, port))
         destination = udp_socket.getpeername()
     if not policy.allow_link_local and is_link_local(destination[0]):
         raise AddressBlockedError(
@@ -110,7 +111,8 @@ def resolve_host(host: str, port: int, family: int) -> list[tuple[int, str]]:
 def read_public_file(path: str, max_bytes: int) -> tuple[float, bytes]:
     """Return the modification time and the first `max_bytes` of a world-readable file. Raises OSError.
 
-    If `max_bytes` is 0, the file does not have to be readable, but every user must be able to reach its path.
+    If `max_bytes` is 0, the file does not have to be readable, but every user must be able to enter the directories on
+    its path.
     """
     file_stat, data = _stat_and_read_public(path, max_bytes)
     return file_stat.st_mtime, data
@@ -121,8 +123,8 @@ def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = Fal
 
     Args:
         path: The file, or an empty string for the certificates that this machine trusts.
-        protects_secret: Whether the request carries a secret. The file then decides which servers can receive the
-            secret, so the file must be writable only by root or the current user.
+        protects_secret: Whether the certificates are for a request that carries a secret. They determine which servers
+            can receive the secret, so only root and the current user may have write access to the file.
         public: Whether the file must be world-readable.
     """
     if not path:
@@ -132,7 +134,8 @@ def read_ca_certificates(path: str, protects_secret: bool, *, public: bool = Fal
     else:
         data = read_regular_file(Path(path), _MAX_CA_FILE_BYTES)
         file_stat = os.stat(path)
-    trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)  # In a user namespace, the host's root is not UID 0.
+    trusted_uids = (0, os.geteuid(), os.stat("/").st_uid)
+    # The owner of "/" is trusted too, because the host's root does not have UID 0 inside a user namespace.
     if protects_secret and (file_stat.st_uid not in trusted_uids or file_stat.st_mode & (stat.S_IWGRP | stat.S_IWOTH)):
         raise PermissionError(errno.EACCES, "other users can change the file, which would let them obtain the secret")
     text = data.decode("ascii", "replace")
@@ -183,13 +186,14 @@ def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
 
 
 def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
-    """Resolve a path through directories that every user may enter.
+    """Resolve a path. Raise PermissionError unless every user may enter each directory on it.
 
-    Like the kernel, this opens one component at a time, so that no directory can be replaced after it was checked.
+    Like the kernel, this function opens one component at a time, so that no directory can be replaced after it was
+    checked.
 
     Returns:
-        A descriptor of the final parent directory, the name in that directory, and the status of the file. The
-        descriptor stays open until `stack` exits.
+        A descriptor of the file's parent directory, the file's name in that directory, and the file's `stat` result.
+        The descriptor stays open until `stack` exits.
     """
 
     def open_component(name: str, directory_fd: int | None) -> int:
@@ -210,7 +214,7 @@ def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, s
         component_fd = open_component(component, current_fd)
         component_stat = os.fstat(component_fd)
         if component.isdigit() and _is_on_procfs(current_fd):
-            # /proc/PID reveals the memory layout of a process, including this one, which would help an attacker.
+            # /proc/PID is forbidden because it would show an attacker the memory layout of a process, even this one.
             raise PermissionError
         if not stat.S_ISLNK(component_stat.st_mode):
             parent_fd = current_fd

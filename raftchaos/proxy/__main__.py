@@ -1,8 +1,10 @@
 """The entry point of the *data plane*, the process that runs all proxies of a node.
 
-The node's main process starts it as `python -m raftchaos.proxy` and sends it requests through a control socket. Users
-do not start it themselves. The data plane can also keep the *reaper* running, a watchdog process that reverts all
-faults if the main process dies.
+The node's main process starts the data plane as `python -m raftchaos.proxy` and sends it requests through a control
+socket. Users do not start it themselves.
+
+The *reaper* is a watchdog process that reverts all faults if the main process dies. If `--reaper-command` and
+`--reaper-lock` are given, the data plane starts a reaper whenever faults are active and no reaper is running.
 """
 
 from __future__ import annotations
@@ -66,19 +68,20 @@ async def serve(arguments: argparse.Namespace, log_buffer: logs.RingBufferHandle
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(signal_number, server.stop)
     gc.collect()
-    gc.freeze()  # These objects live as long as the process, so the collector can skip them.
+    # The objects created so far live as long as the process, so the garbage collector can skip them.
+    gc.freeze()
     reaper_command = json.loads(arguments.reaper_command)
     if not reaper_command or arguments.reaper_lock is None:
         await server.run()
         return
     async with asyncio.TaskGroup() as group:
-        watchdog = group.create_task(
+        reaper_monitor_task = group.create_task(
             keep_reaper_running(data_plane.fault_table, reaper_command, arguments.reaper_lock, data_plane.has_faults)
         )
         try:
             await server.run()
         finally:
-            watchdog.cancel()
+            reaper_monitor_task.cancel()
 
 
 def prepare_process() -> None:

@@ -1,7 +1,7 @@
 """The write audit's client for a service that stores and returns records over HTTP.
 
 A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
-*load* defines the requests that write. The load's `ledger` field holds the audit's settings.
+*load* is the stream of HTTP requests that write the records. The load's `ledger` field holds the audit's settings.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ _NOT_FOUND_STATUSES: Final = (404, 410)
 
 
 class HttpStore(Store):
-    """A store behind an HTTP API whose response format is unknown.
+    """A store behind an HTTP API with an unknown response format.
 
-    A record counts as present if its name occurs in a response. A response may mention each record several times, for
-    example as an ID and in a link. A record therefore counts as duplicated only if it is mentioned at least twice as
-    often as the least-mentioned record.
+    Each record has a name of the form `<audit ID>-<number>-r`, and counts as present if that name occurs in a response.
+    A response may mention each record several times, for example as an ID and in a link. A record therefore counts as
+    duplicated only if it is mentioned at least twice as often as the least-mentioned record.
 
-    If the URL contains the placeholder `RECORD_PLACEHOLDER`, each record is read with its own request. Otherwise, one
-    request lists all records.
+    If the URL contains `RECORD_PLACEHOLDER`, each record is read with its own request. Otherwise, one request lists the
+    records. Its response may be only one page of the list, so `reads_all_records` is false in that case.
     """
 
     def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
@@ -81,8 +81,10 @@ class HttpStore(Store):
 
     async def read(self, last_number: int) -> list[int]:
         if RECORD_PLACEHOLDER not in self.url:
+            # The URL has no placeholder, so the record number 0 is only a dummy.
             return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
-        # No record has the number 0, so a mention of record 0 shows that responses repeat the requested name.
+        # Some services echo the requested name even if the record does not exist. Count these echoes by requesting
+        # record 0, which is never written.
         echo_count = (await self._count_mentions(0, [0]))[0]
         counts: Counter[int] = Counter()
         numbers = iter(range(1, last_number + 1))

@@ -3,8 +3,9 @@
 A *write audit* writes numbered records and reads them back after the faults, to detect lost or duplicated writes. Its
 *load* is the stream of writes.
 
-The records of all audits are messages in partition 0 of one topic. The producer is not idempotent. The client uses the
-oldest API versions that Kafka 4 still supports: https://kafka.apache.org/protocol
+Each record is one Kafka message with the value `<audit ID>-<number>`. All audits write to partition 0 of the topic in
+the URL. The client does not use Kafka's idempotent producer mode. It uses the oldest API versions that Kafka 4 still
+supports: https://kafka.apache.org/protocol
 """
 
 from __future__ import annotations
@@ -25,14 +26,16 @@ _FETCH_API: Final = (1, 4)
 _LIST_OFFSETS_API: Final = (2, 1)
 _METADATA_API: Final = (3, 4)
 
+# In a ListOffsets request, this special timestamp asks for the earliest offset.
 _EARLIEST_TIMESTAMP: Final = -2
 _MAX_FETCH_BYTES: Final = 4 * 1024 * 1024
 _FETCH_WAIT_MS: Final = 100
+# The size of one entry in a Fetch response's list of aborted transactions.
 _ABORTED_TRANSACTION_BYTES: Final = 16
 _BATCH_FRAME_BYTES: Final = 12
 """The size of the base offset and the length that precede each record batch."""
 _BATCH_PREFIX_BYTES: Final = 9
-"""The size of the leader epoch, the magic byte and the checksum with which a batch begins."""
+"""The size of the three fields that follow a batch's length: leader epoch, magic byte and checksum."""
 _BATCH_HEADER_FORMAT: Final = ">hiqqqhii"
 """The fields between a batch's checksum and its records.
 
@@ -91,7 +94,11 @@ class _WireReader:
         return (zigzag >> 1) ^ -(zigzag & 1)
 
     def read_partition_header(self) -> None:
-        """Read past the error code of the response's only partition. Raise StoreResponseError if it is set."""
+        """Read up to and including the error code of the response's only partition.
+
+        Raises:
+            StoreResponseError: The error code is not 0.
+        """
         # Skip the number of topics and the topic's name.
         self.read_bytes(4)
         self.read_string()
@@ -103,6 +110,7 @@ class KafkaStore(PooledStore):
     """A Kafka topic. The client asks the broker in the URL for the partition's leader, and connects to that leader."""
 
     async def write(self, number: int) -> int:
+        """Produce one record and wait for the acknowledgment. Return 0, because there is no HTTP status."""
         batch = _encode_batch(f"{self.audit_id}-{number}".encode())
         acks = 1 if self.url_parts.query == "acks=1" else -1
         # The fields are the transactional ID (none), the required acknowledgments (-1 for all) and the timeout.
@@ -114,6 +122,7 @@ class KafkaStore(PooledStore):
         return 0
 
     async def read(self, last_number: int) -> list[int]:
+        """Return the numbers of this audit's records in the partition, in order. `last_number` is not used."""
         numbers: list[int] = []
         prefix = f"{self.audit_id}-".encode()
         end_offset = None
@@ -134,7 +143,8 @@ class KafkaStore(PooledStore):
                 response.read_partition_header()
                 high_watermark, _last_stable_offset, aborted_count = response.unpack(">qqi")
                 response.read_bytes(_ABORTED_TRANSACTION_BYTES * aborted_count)
-                if end_offset is None:  # The load keeps writing, so the first watermark defines the end.
+                # New writes keep arriving, so stop at the first response's high watermark.
+                if end_offset is None:
                     end_offset = high_watermark
                 records = _WireReader(response.read_bytes(*response.unpack(">i")))
                 for next_offset, values in _decode_batches(records):
@@ -145,7 +155,11 @@ class KafkaStore(PooledStore):
         return numbers
 
     def _encode_partition(self, partition_fields: bytes) -> bytes:
-        """Encode an array of one topic with one partition, whose fields after the index are `partition_fields`."""
+        """Encode the topics array of a request, with one topic and its partition 0.
+
+        Args:
+            partition_fields: The encoded fields that follow the partition index.
+        """
         return (1).to_bytes(4) + _encode_string(self.path) + struct.pack(">ii", 1, 0) + partition_fields
 
     async def open_ready_connection(self, cleanup: contextlib.ExitStack) -> StoreConnection:
@@ -153,7 +167,7 @@ class KafkaStore(PooledStore):
             bootstrap = await self.connect(
                 self.url_parts.hostname or "", self.url_parts.port or _DEFAULT_PORT, bootstrap_cleanup
             )
-            # The last byte allows the broker to create the topic.
+            # The last byte is the flag `allow_auto_topic_creation`.
             response = await _send_request(
                 bootstrap, _METADATA_API, (1).to_bytes(4) + _encode_string(self.path) + b"\1"
             )
@@ -198,13 +212,13 @@ async def _send_request(connection: StoreConnection, api: tuple[int, int], body:
 
 
 def _encode_batch(value: bytes) -> bytes:
-    """Encode a record batch with one message, whose value must be short enough for one-byte lengths."""
+    """Encode a record batch with one message. `value` must be so short that each length fits in a one-byte varint."""
     # A record holds its attributes, timestamp delta and offset delta (all 0), no key, the value, and no headers.
     # Lengths are zigzag varints: n is encoded as 2n, and the -1 of the absent key as 1.
     record = bytes([0, 0, 0, 1, 2 * len(value)]) + value + b"\0"
     now_ms = int(1000 * time.time())
     body = struct.pack(_BATCH_HEADER_FORMAT, 0, 0, now_ms, now_ms, -1, -1, -1, 1) + bytes([2 * len(record)]) + record
-    # The fields are the base offset, the length, the leader epoch (none), the format version and the checksum.
+    # The fields are the base offset, length, leader epoch (none), magic byte (the format version) and checksum.
     return struct.pack(">qiibI", 0, _BATCH_PREFIX_BYTES + len(body), -1, 2, _crc32c(body)) + body
 
 

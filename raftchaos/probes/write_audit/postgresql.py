@@ -4,8 +4,9 @@ A *write audit* writes numbered records and reads them back after the faults, to
 records of all audits are rows of the table `raftchaos_ledger`, which is created if it is missing. The column `book`
 holds the ID of the audit.
 
-The client runs in a sandbox that cannot open sockets, so it cannot use a regular driver. This module therefore
-implements the necessary part of the protocol: https://www.postgresql.org/docs/current/protocol-flow.html
+The client runs in a sandboxed process that cannot open sockets itself and receives them from a helper process. A
+regular driver opens its own sockets, so this module implements the necessary part of the protocol instead:
+https://www.postgresql.org/docs/current/protocol-flow.html
 """
 
 from __future__ import annotations
@@ -41,8 +42,9 @@ _AUTH_SASL = 10
 _AUTH_SASL_CONTINUE = 11
 _AUTH_SASL_FINAL = 12
 _SCRAM_MECHANISM: Final = "SCRAM-SHA-256"
-_SCRAM_USER: Final = "raftchaos"  # PostgreSQL ignores it in favor of the user in the startup message.
-_MAX_SCRAM_ITERATIONS: Final = 100_000  # Key derivation blocks the event loop. Servers ask for 4,096 by default.
+_SCRAM_USER: Final = "raftchaos"  # PostgreSQL ignores this name and uses the one in the startup message.
+_MAX_SCRAM_ITERATIONS: Final = 100_000
+"""The limit on a server's iteration count, because key derivation blocks the event loop. Servers default to 4,096."""
 _PREPARE_TABLE_SQL: Final = f"""DO $$ BEGIN
 IF to_regclass('raftchaos_ledger') IS NULL THEN
     PERFORM pg_advisory_xact_lock(hashtext('raftchaos_ledger'));
@@ -52,6 +54,7 @@ END IF;
 DELETE FROM raftchaos_ledger WHERE book IN (
     SELECT book FROM raftchaos_ledger GROUP BY book HAVING max(at) < now() - interval '{RECORD_TTL_SECONDS} seconds');
 END $$"""
+"""Creates the table if it is missing, and deletes the rows of audits that have not written for `RECORD_TTL_SECONDS`."""
 
 
 class PostgreSqlStore(PooledStore):
@@ -63,6 +66,7 @@ class PostgreSqlStore(PooledStore):
         self._prepare_lock = asyncio.Lock()
 
     async def write(self, number: int) -> int:
+        """Insert one record, after preparing the table on first use. Return 0, because there is no HTTP status."""
         async with self.pooled_connection() as connection:
             async with self._prepare_lock:
                 if not self._is_table_prepared:
@@ -120,8 +124,8 @@ async def _authenticate_with_scram(connection: StoreConnection, password: str) -
     try:
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, password)
     except ScramException:
-        # PostgreSQL accepts passwords that SASLprep normalization rejects. Both the server and libpq then use the
-        # password's bytes unchanged, so do the same.
+        # PostgreSQL allows passwords that SASLprep normalization rejects. The server and libpq use the bytes of such a
+        # password unchanged. Do the same by creating the client with a dummy password and then replacing it.
         client = ScramClient([_SCRAM_MECHANISM], _SCRAM_USER, "replaced below")
         client.password = password.encode()
     client_first = client.get_client_first().encode()
@@ -180,11 +184,11 @@ async def _query(connection: StoreConnection, sql: str) -> list[int]:
 
 async def _read_until_ready(connection: StoreConnection) -> list[int]:
     """Read messages until the server is ready for a query, and return the record number in each row."""
-    rows: list[int] = []
-    while len(rows) <= 2 * limits.MAX_AUDITED_WRITES:
+    record_numbers: list[int] = []
+    while len(record_numbers) <= 2 * limits.MAX_AUDITED_WRITES:
         message_type, body = await _read_message(connection)
         if message_type == b"Z":  # ReadyForQuery
-            return rows
+            return record_numbers
         if message_type == b"D":  # DataRow
-            rows.append(parse_record_number(body[_FIRST_COLUMN_OFFSET:]))
+            record_numbers.append(parse_record_number(body[_FIRST_COLUMN_OFFSET:]))
     raise StoreResponseError(f"the response has more than {2 * limits.MAX_AUDITED_WRITES} rows")

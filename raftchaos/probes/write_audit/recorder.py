@@ -1,8 +1,9 @@
-"""The write audit of one load on one node: records each write, and reads the records back after the faults.
+"""The write audit of one load on one node: logs each write, and reads the records back after the faults.
 
-A *load* is a stream of requests at a constant rate. Here, each request writes a numbered record to a data store. The
-*write audit* compares the stored records with its own log of writes, which reveals confirmed writes that were lost,
-duplicated or reordered. The load's `ledger` field holds the audit's settings.
+A *load* is a stream of requests at a constant rate. Here, each request writes a numbered record to a data store. A
+write is *confirmed* if the store acknowledges it. The *write audit* compares the stored records with its own log of
+writes, which reveals confirmed writes that were lost, duplicated or reordered. The load's `ledger` field holds the
+audit's settings.
 """
 
 from __future__ import annotations
@@ -61,16 +62,19 @@ _STORE_ERRORS: Final = (
 )
 _REREAD_INTERVAL_SECONDS: Final = 2.0
 _OPEN_WRITES_POLL_SECONDS: Final = 0.05
+"""The interval at which the verification checks whether the writes in progress have ended."""
 
 
 class WriteAuditRecorder:
-    """Performs and verifies the writes of one load. It exists as long as the load, including its pauses."""
+    """Performs and verifies the writes of one load. The recorder is kept while the load is paused."""
 
     def __init__(self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool]) -> None:
         """Create a recorder.
 
-        `has_lease` returns whether this node has the leader's permission to send requests. Without it, the recorder
-        does not read from the store.
+        Args:
+            assignment: The main process's instruction to audit the load.
+            has_lease: Returns whether the cluster's leader currently permits this node to send requests. The recorder
+                reads from the store only while it has that permission.
         """
         load = self._load = assignment.load_parameters
         assert load.ledger is not None
@@ -80,10 +84,11 @@ class WriteAuditRecorder:
         self._assignment = assignment
         self._audit_id = f"raftchaos-{secrets.token_hex(6)}"
         self._write_log = WriteLog()
+        # The largest number of nodes that have shared the load.
         self._sender_count = assignment.sender_count
         store_type = _STORE_TYPES[protocol_of(load.url)]
         self._write_store = store_type(load.url, load, self._audit_id, access)
-        # Reads use their own connections.
+        # Reads use their own connections. `ledger.read` is an optional separate URL for reading.
         self._read_store = store_type(load.ledger.read or load.url, load, self._audit_id, access)
         self._started_at = asyncio.get_running_loop().time()
         self._verification_due = asyncio.Event()
@@ -94,7 +99,7 @@ class WriteAuditRecorder:
         self.update(assignment)
 
     def update(self, assignment: WriteAuditRequest) -> None:
-        """Apply the latest assignment from the main process."""
+        """Apply the latest assignment from the main process. Its `is_due` flag means that the faults have ended."""
         self._sender_count = max(self._sender_count, assignment.sender_count)
         if assignment.is_due:
             self._verification_due.set()
@@ -126,10 +131,11 @@ class WriteAuditRecorder:
     # ---- Writing
 
     async def write(self) -> tuple[int, StoreFailure | None]:
-        """Write the next record, with the audit's retries and within the load's timeout.
+        """Write the next record. Retry as often as the audit's settings allow, within the load's timeout.
 
         Returns:
-            The HTTP status of the last response or 0, and the failure or None if the write was confirmed.
+            A pair of the last response's HTTP status (0 if there is none) and the failure (None if the write was
+            confirmed).
         """
         number = self._write_log.begin_write(self._elapsed_seconds())
         is_confirmed = False  # A canceled write is recorded as unconfirmed.
@@ -138,8 +144,7 @@ class WriteAuditRecorder:
             is_confirmed = failure is None
         finally:
             self._write_log.end_write(number, self._elapsed_seconds(), confirmed=is_confirmed)
-        # Until a write is confirmed, report each failure that differs from the last. Then report the first
-        # confirmation.
+        # Report the first confirmed write. Before that, report each failure that differs from the previous one.
         if not (self._has_confirmed_write or self._is_finished) and (is_confirmed or failure != self._write_failure):
             self._has_confirmed_write = is_confirmed
             self._write_failure = failure
@@ -161,7 +166,7 @@ class WriteAuditRecorder:
     # ---- Verification after the faults
 
     async def run(self) -> None:
-        """Verify the writes when the faults have ended, then wait. Close the connections when canceled."""
+        """Verify the writes once the faults have ended. Then wait until canceled, and close the connections."""
         try:
             await self._verification_due.wait()
             await asyncio.sleep(self._audit_spec.settle_seconds)
@@ -180,11 +185,12 @@ class WriteAuditRecorder:
             await self._read_store.close()
 
     async def _verify(self, last_number: int) -> tuple[WriteAuditFindings | None, ProbeFailure | None]:
-        """Read back the records up to `last_number`, and return the findings or the reason why there are none.
+        """Read back the records up to `last_number`. Return the findings, or a failure if the result is inconclusive.
 
-        A write may take time to become visible, in a queue or on its way to a replica. Missing records therefore count
-        as lost only if a further read does not reduce their number. If the audit reads from a different URL, the second
-        read is delayed by `settle_seconds`, so that the last write also has that long to become visible.
+        A write may take time to become visible, for example while it is in a queue or on its way to a replica. Missing
+        records therefore count as lost only if another read finds at least as many missing. If the audit has a separate
+        read URL, the second read is delayed by `settle_seconds`, so that even the last write has that long to become
+        visible.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()
@@ -211,7 +217,9 @@ class WriteAuditRecorder:
                     await asyncio.sleep(_REREAD_INTERVAL_SECONDS)
         except TimeoutError:
             return None, failure
-        # Records that seem lost may only be missing from the page that the store returned.
+        # If the store may return only one page of records, the missing records could be on another page. The result is
+        # inconclusive if the response ends before the last confirmed write, or if more records are missing than in the
+        # previous read.
         if (
             findings.lost.count
             and previous_findings is not None
@@ -228,10 +236,11 @@ class WriteAuditRecorder:
         return findings, None
 
     async def _read_back(self, last_number: int) -> tuple[WriteAuditFindings, int]:
-        """Read the store once, and return the findings and the highest record number in it, or 0."""
+        """Read the store once. Return the findings and the highest stored record number (0 if there is none)."""
         if not self._has_lease():
             raise StoreOperationError(SenderWithoutLease())
-        await self._read_store.close()  # An old connection may lead to a server that has since been demoted.
+        # Force a new connection, because an old one may lead to a server that is no longer the primary.
+        await self._read_store.close()
         numbers = await self._read_store.read(last_number)
         findings = self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order)
         return findings, max(numbers, default=0)

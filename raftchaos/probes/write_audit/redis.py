@@ -21,23 +21,26 @@ from raftchaos.probes.write_audit.store import (
 _DEFAULT_PORT = 6379
 _DEFAULT_SENTINEL_PORT = 26379
 _RECORDS_PER_PAGE: Final = 10_000
-_MAX_LENGTH_DIGITS: Final = 3  # Only short bulk strings are expected, so longer ones are rejected.
+# The maximum digits in a bulk string's length. Only short strings are expected.
+_MAX_LENGTH_DIGITS: Final = 3
 
 
 class RedisStore(PooledStore):
-    """A Redis deployment.
+    """A client for a Redis deployment.
 
-    Like common clients, this client asks a sentinel for the primary only when it connects, and follows a cluster's
-    MOVED redirects.
+    Like common Redis clients, it asks a sentinel for the primary's address only when it opens a connection. It also
+    follows a cluster's MOVED redirects.
     """
 
     _redirect_address: tuple[str, int] | None = None
 
     async def write(self, number: int) -> int:
+        """Append a record to the list, and renew the list's expiry. Return 0, because there is no HTTP status."""
         await self._execute(("RPUSH", self.audit_id, number), ("EXPIRE", self.audit_id, RECORD_TTL_SECONDS))
         return 0
 
     async def read(self, last_number: int) -> list[int]:
+        """Return all record numbers in the list, in order. `last_number` is not used."""
         numbers: list[int] = []
         while len(numbers) <= 2 * limits.MAX_AUDITED_WRITES:
             page = await self._execute(("LRANGE", self.audit_id, len(numbers), len(numbers) + _RECORDS_PER_PAGE - 1))
@@ -66,8 +69,9 @@ class RedisStore(PooledStore):
         port = self.url_parts.port or _DEFAULT_PORT
         if self.url_parts.scheme == "redis+sentinel":
             host, port = await self._find_primary(host, self.url_parts.port or _DEFAULT_SENTINEL_PORT)
-        # Forget the redirect until the connection succeeds. If the redirect's server is unreachable, the next attempt
-        # goes to the server in the URL, which redirects to the replacement.
+        # Clear the address from the last MOVED redirect, and restore it only if the connection succeeds. If that
+        # address is unreachable, the next attempt thus goes to the server in the URL, which sends an up-to-date
+        # redirect.
         redirect_address = self._redirect_address
         self._redirect_address = None
         connection = await self.connect(*(redirect_address or (host, port)), cleanup)
@@ -91,7 +95,7 @@ class RedisStore(PooledStore):
             command = "SENTINEL", "get-master-addr-by-name", self.path
             try:
                 reply = await _send_commands(sentinel, command)
-            # AUTH is sent only on demand, because a sentinel without a password rejects it.
+            # Send AUTH only after a NOAUTH error, because a sentinel without a password rejects AUTH.
             except StoreResponseError as error:
                 if not (self.password and str(error).startswith("NOAUTH")):
                     raise
@@ -104,7 +108,7 @@ class RedisStore(PooledStore):
 
 
 async def _send_commands(connection: StoreConnection, *commands: tuple[Any, ...]) -> Any:
-    """Pipeline commands and return the reply to the first. Raise StoreResponseError for an error reply."""
+    """Pipeline commands and return the reply to the first. Raise StoreResponseError if that reply is an error."""
     for command in commands:
         arguments = [str(word).encode() for word in command]
         connection.writer.write(
@@ -113,7 +117,7 @@ async def _send_commands(connection: StoreConnection, *commands: tuple[Any, ...]
         )
     first_reply = await _read_reply(connection)
     for _ in commands[1:]:
-        with contextlib.suppress(StoreResponseError):  # The write is confirmed even if a later command fails.
+        with contextlib.suppress(StoreResponseError):  # Only the first command determines success.
             await _read_reply(connection)
     return first_reply
 

@@ -20,10 +20,10 @@ from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.service_client import ServiceClient
 
 RECORD_TTL_SECONDS: Final = 86_400
-"""The time for which records remain in a store that can expire them."""
+"""The time for which records are kept, if the store supports expiry."""
 MAX_CONNECTIONS: Final = 10
 """The maximum number of connections from one load to a store. This is a typical pool size."""
-_MAX_MESSAGE_BYTES: Final = 64 * 1024  # The loads of all experiments share the memory of one process.
+_MAX_MESSAGE_BYTES: Final = 64 * 1024  # This is small because all loads share the memory of one process.
 _MAX_RECORD_DIGITS: Final = 9
 
 
@@ -45,7 +45,8 @@ class StoreOperationError(Exception):
 def parse_record_number(digits: bytes) -> int:
     """Parse the number of a record, or raise StoreResponseError.
 
-    The length is limited because a million very long numbers would exhaust the memory.
+    The number of digits is limited, because a store could otherwise exhaust this process's memory by returning a
+    million very long numbers.
     """
     if len(digits) > _MAX_RECORD_DIGITS or not digits.isdigit():
         raise StoreResponseError("the store contains a record that no load has written")
@@ -73,13 +74,18 @@ class Store(ABC):
 
     @abstractmethod
     async def write(self, number: int) -> int:
-        """Write a record without retrying, and wait for the confirmation. Return the HTTP status, or 0."""
+        """Write a record without retrying, and wait until the store confirms it.
+
+        Returns:
+            The HTTP status, or 0 if the store does not use HTTP.
+        """
 
     @abstractmethod
     async def read(self, last_number: int) -> list[int]:
-        """Return the numbers of the stored records, including at least those up to `last_number`.
+        """Return the numbers of the stored records. Records above `last_number` may be omitted.
 
-        A number appears once for each copy of its record. More than two copies may be reported as two.
+        A number appears once for each copy of its record. If there are more than two copies, an implementation may
+        report only two.
         """
 
     @abstractmethod
@@ -104,7 +110,7 @@ class StoreConnection(NamedTuple):
     writer: asyncio.StreamWriter
 
     async def read_exactly(self, count: int, extra_limit: int = 0) -> bytes:
-        """Read `count` bytes. Reject a count above the message size limit plus `extra_limit`."""
+        """Read `count` bytes. Raise StoreResponseError if `count` exceeds `_MAX_MESSAGE_BYTES + extra_limit`."""
         if not 0 <= count <= _MAX_MESSAGE_BYTES + extra_limit:
             raise StoreResponseError(
                 f"the server announced a message of {count} bytes, expected at most {_MAX_MESSAGE_BYTES + extra_limit}"
@@ -116,7 +122,7 @@ class StoreConnection(NamedTuple):
 
 
 class PooledStore(Store):
-    """A store with its own TCP protocol and a connection pool. If one connection fails, all idle ones are closed."""
+    """A store client with a pool of TCP connections. If one connection fails, all idle ones are closed."""
 
     def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
         super().__init__(url, load, audit_id, access)
@@ -156,8 +162,8 @@ class PooledStore(Store):
         self._abort_idle_connections()
 
     def _abort_idle_connections(self) -> None:
-        for (
-            connection
-        ) in self._idle_connections:  # Abort first, because a writer that is collected while open emits a warning.
+        # Abort each connection before dropping it, because a writer that is garbage-collected while open emits a
+        # warning.
+        for connection in self._idle_connections:
             connection.writer.transport.abort()
         self._idle_connections.clear()

@@ -1,16 +1,18 @@
 """The control channel between the main process and the proxy process.
 
-The main process holds the *desired state*: which proxies exist, which faults are active, and when their *leases* end. A
-fault may stay active only until its lease ends. The main process sends that state over a Unix socket, together with the
-listening sockets. In return it fetches traffic statistics and *effects*, the counters of what each fault has affected.
-Either process can outlive the other. A new proxy process receives the desired state again, and a new main process
-*adopts* the proxy process that is still running.
+The main process holds the *desired state*: which proxies exist, which faults are active, and when the faults' leases
+end. A *lease* is a time-limited permission for a fault to stay active. The main process sends the desired state over a
+Unix socket, together with the proxies' listening sockets. It also fetches traffic statistics and *effects*, the
+counters of what each fault has affected.
+
+Either process can outlive the other. If the proxy process is replaced, the main process sends the desired state to the
+new one. If the main process is replaced, the new one *adopts* (takes control of) the running proxy process.
 
 Used by both processes:
 
 - `messages` defines the requests, the responses and their payloads.
-- `protocol` describes how they are sent, and has a blocking client.
-- `client` has the framed channel that passes file descriptors, and the asyncio client.
+- `protocol` describes how messages are sent, and provides a blocking client.
+- `client` provides the asyncio client, and the channel that carries messages and file descriptors.
 
 In the main process:
 
@@ -18,6 +20,6 @@ In the main process:
 
 In the proxy process:
 
-- `server` applies requests to the proxies, and exits if no main process connects for too long.
-- `reaper_watchdog` restarts the *reaper*, the watchdog that reverts all faults when the main process dies.
+- `server` applies requests to the proxies, and exits if it is without a main process for too long.
+- `reaper_watchdog` restarts the *reaper*, a separate process that reverts all faults when the main process dies.
 """

@@ -5,8 +5,8 @@
 `ControlChannel`, which the server also uses, works on a plain socket because asyncio transports cannot pass file
 descriptors.
 
-A *lease* is the time until which faults may stay active. A fault's *effects* are counters of what it has affected. A
-*traffic bucket* holds the statistics of one second.
+A *lease* is the time until which faults may stay active. A fault's *key* is its unique ID, and its *effects* are
+counters of what it has affected. A *traffic bucket* holds the statistics for one second.
 """
 
 from __future__ import annotations
@@ -59,7 +59,10 @@ class ControlChannel:
         self.is_closed = False
 
     async def send(self, message: Any, fds: Sequence[int] = (), *, timeout: float) -> None:
-        """Send one message within `timeout` seconds. Raises OSError, TimeoutError, or FrameError if too large."""
+        """Send one message within `timeout` seconds.
+
+        Raises OSError or TimeoutError, or FrameError if the message is too large.
+        """
         data = memoryview(encode(to_builtins(message, builtin_types=(bytes,))))
         ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
         async with asyncio.timeout(timeout):
@@ -73,11 +76,11 @@ class ControlChannel:
                 ancillary = []
 
     async def receive(self, message_type: type[T], *, timeout: float | None = None) -> tuple[T, list[int]] | None:
-        """Return the next message and its file descriptors, which the caller owns, or None if the other end has closed.
+        """Return the next message and its file descriptors, or None if the other end has closed the connection.
 
-        `timeout` applies to the first byte. A frame that has begun must be complete within
-        `limits.CONTROL_CALL_TIMEOUT`. Raises OSError, TimeoutError or FrameError, after which the connection is
-        unusable.
+        The caller must close the descriptors. `timeout` limits the wait for the first byte. The rest of the frame must
+        arrive within `limits.CONTROL_CALL_TIMEOUT`. Raises OSError, TimeoutError or FrameError, after which the
+        connection is unusable.
         """
         if not self._frames:
             async with asyncio.timeout(timeout):
@@ -259,7 +262,11 @@ class ProxyClient:
         return message_and_fds
 
     async def hello(self, *, role: str = "main", timeout: float = limits.CONTROL_CALL_TIMEOUT) -> ProcessInfo:
-        """Return the identity and state of the process. A connection with the role "main" keeps the process alive."""
+        """Announce this client's role, and return the identity and state of the proxy process.
+
+        The main raftchaos process uses the role "main". The proxy process exits if no client with that role has been
+        connected for too long.
+        """
         process_info = await self.call("hello", role, ProcessInfo, timeout=timeout)
         self._role = role
         return process_info
@@ -296,7 +303,7 @@ class ProxyClient:
         await self.call("inject", spec)
 
     async def revert(self, *keys: str) -> dict[str, Effects]:
-        """Revert faults permanently, and return their effects by key. Idempotent."""
+        """Revert faults, and return their effects by key. The keys cannot be injected again. Idempotent."""
         return await self.call("revert", keys, dict[str, Effects])
 
     async def active(self) -> dict[str, tuple[str, str]]:
@@ -304,7 +311,7 @@ class ProxyClient:
         return await self.call("active", None, dict[str, tuple[str, str]])
 
     async def effects(self) -> dict[str, Effects]:
-        """Return the effects of all faults that the process knows, by key."""
+        """Return the effects of active faults, and of ended faults until `forget` is called, by key."""
         return await self.call("effects", None, dict[str, Effects])
 
     async def forget(self, key: str) -> None:
@@ -314,13 +321,20 @@ class ProxyClient:
     async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
         """Send new trials to the faults whose keys have this prefix, and return the results since the last call.
 
-        A *trial* is one request with a chosen set of faults, in the automatic search for faults that break a service.
-        An assignment holds the trials for the next few seconds.
+        raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
+        which a chosen set of faults is applied.
+
+        Args:
+            assignment: The trials for the next few seconds, or None to keep the current ones.
+            sent_at: The time of sending (CLOCK_BOOTTIME, seconds), at which the assignment's lifetime starts.
         """
         return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
 
     async def telemetry(self) -> Telemetry:
-        """Return the traffic buckets and log lines since the last call, and the traffic totals since the start."""
+        """Return the traffic buckets and log lines since the last call, and the traffic totals since the start.
+
+        The operation's name, "cells", is the protocol's term for traffic buckets.
+        """
         return await self.call("cells", None, Telemetry)
 
     async def stats(self) -> dict[str, ProxyStatistics]:

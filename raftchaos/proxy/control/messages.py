@@ -1,11 +1,10 @@
 """The messages of the control protocol, through which other processes manage the proxy process.
 
 A `ControlRequest` names an operation and gets one `ControlResponse`. The other classes are the arguments and results of
-single operations, which `raftchaos/proxy/DESIGN.md` lists. The decoder validates each message against its class, so
-receivers need no checks of their own.
+individual operations. `raftchaos/proxy/DESIGN.md` lists all operations. The decoder validates each message against its
+class, so receivers need no checks of their own.
 
-A *lease* is the time until which faults may stay active. A *trial* is one request with a chosen set of faults, in the
-automatic search for faults that break a service. An *assignment* holds the trials for the next few seconds.
+A *lease* is the time until which faults may stay active.
 
 Field names are part of the wire format, and must stay the same across releases.
 """
@@ -48,42 +47,51 @@ class ControlResponse(ControlMessage, frozen=True):
 
 
 class LeaseExtension(ControlMessage, frozen=True):
-    """The argument of `lease`: the new end of a lease."""
+    """The argument of the operation `lease`: the new end time of a lease, and the name of that lease."""
 
     end: BootTime
     lease: LeaseName = NODE_LEASE
 
 
 class TrialExchange(ControlMessage, frozen=True):
-    """The argument of `exchange`: an assignment of trials for the `explore` faults whose keys have this prefix."""
+    """The argument of the operation `exchange`, which sends new trials to the proxy process.
+
+    raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
+    which a chosen set of faults is applied. Faults of the type `explore` carry out the trials.
+    """
 
     key_prefix: str
+    """Selects the `explore` faults that receive the trials: those whose keys (unique IDs) have this prefix."""
     assignment: Assignment | None
-    """The new assignment, or None to keep the current one."""
+    """The trials for the next few seconds, or None to keep the current assignment."""
     sent_at: BootTime
     """The time at which the main process sent this message. The assignment's lifetime starts then, not on receipt."""
 
 
 class ProcessInfo(ControlMessage, frozen=True):
-    """The result of `hello`: the identity and the state of the proxy process."""
+    """The result of the operation `hello`: the identity and the state of the proxy process."""
 
     pid: int
     version: str
     proxies: list[ProxySpec]
     lease_end: float
-    """The end of the node's lease."""
+    """The end time of the lease that the cluster has granted to this node."""
     faults: list[str]
     """The keys of the active faults."""
 
 
 class Telemetry(ControlMessage, frozen=True):
-    """The result of the operation `cells`: traffic statistics and log lines. Buckets and lines are sent only once."""
+    """The result of the operation `cells`: traffic statistics and log lines.
+
+    A *traffic bucket* holds the statistics for one second, and "cells" is the protocol's term for buckets. Each bucket
+    and each log line is sent only once.
+    """
 
     buckets: list[bytes]
-    """The encoded traffic buckets (the statistics of one second each), oldest first."""
+    """The encoded traffic buckets, oldest first."""
     dropped_buckets: int
     """The number of buckets that were dropped because they were not fetched in time."""
     log_lines: list[tuple[int, str]]
     """The level and the text of each log line."""
     traffic: dict[str, Any]
-    """The packed totals since the process started (`raftchaos.core.stats.traffic_totals`)."""
+    """The traffic totals since the process started, as returned by `TrafficTotals.to_builtins`."""

@@ -36,7 +36,7 @@ def call_all(
     """Send requests over one connection, and return their results in order. Blocks for at most `timeout` seconds.
 
     Raises:
-        ProxyUnavailable: The proxy process does not respond.
+        ProxyUnavailable: The proxy process does not respond. `details["gone"]` is true if no process listens at `path`.
         Refused: The proxy process rejects a request.
     """
     deadline = time.monotonic() + timeout

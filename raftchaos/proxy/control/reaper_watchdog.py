@@ -1,7 +1,8 @@
-"""Makes sure that a reaper is running while faults are active.
+"""Makes sure that a reaper is running while faults are active. This module runs in the proxy process.
 
-The reaper is the watchdog process that reverts all faults when the main process dies. The reaper is normally started by
-the main process. If no process holds the reaper's lock file, the proxy process starts a reaper itself.
+The *reaper* is a separate process that reverts all faults when raftchaos's main process dies. The main process normally
+starts the reaper, which holds a lock file while it runs. If no process holds that lock, the proxy process starts a
+reaper itself.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ log = logging.getLogger("raftchaos.proxy")
 def is_reaper_running(lock: Path) -> bool:
     """Return whether a process holds the reaper's lock. This may block on disk I/O.
 
-    The result is also true if the data directory is missing or unreadable, because a new reaper could not work then.
+    Also return True if the lock's directory is missing or unreadable. A new reaper could not work in that case, so the
+    caller should not start one.
     """
     try:
         return is_locked(lock) or not lock.parent.is_dir()
@@ -36,7 +38,7 @@ def is_reaper_running(lock: Path) -> bool:
 async def keep_reaper_running(table: FaultTable, command: Sequence[str], lock: Path, has_faults: asyncio.Event) -> None:
     """Check for a reaper periodically while `has_faults` is set, and start one if needed. Runs until canceled.
 
-    Starting a reaper is always safe, because a second one exits immediately.
+    Starting a reaper is always safe, because a new reaper exits immediately if another is already running.
     """
     reaper: spawn.Process | None = None
     delay = limits.REAPER_POLL_INTERVAL

@@ -1,10 +1,10 @@
 """The control server of the proxy process, which executes the requests that arrive on its Unix socket.
 
 The *data plane* is the object that runs all proxies and their faults. The *main process* is the raftchaos process that
-controls this one.
+controls the proxy process.
 
-The server handles several clients concurrently, each with one request at a time. The process is *orphaned* while no
-main process is connected, and exits if it stays orphaned for too long.
+The server handles several clients concurrently, each with one request at a time. The proxy process is *orphaned* while
+no main process is connected, and exits if it stays orphaned for too long.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _UCRED = struct.Struct("3i")  # The C `struct ucred`: a process ID, a user ID an
 
 
 class ControlServer:
-    """Serves the control socket until it is stopped, or has been orphaned for `orphan_timeout` seconds."""
+    """Serves the control socket until `stop` is called or the process has been orphaned for `orphan_timeout`."""
 
     def __init__(
         self,
@@ -111,7 +111,8 @@ class ControlServer:
             await self._client_slots.acquire()
             try:
                 sock, _ = await loop.sock_accept(listener)
-            except OSError as error:  # There are too many open files. Retry when some may have been closed.
+            # Probably too many open files. Retry later, when some may have been closed.
+            except OSError as error:
                 log.warning("cannot accept a control connection: %s", error)
                 self._client_slots.release()
                 await asyncio.sleep(limits.CONTROL_RETRY_DELAY)
@@ -165,9 +166,9 @@ class ControlServer:
         if not self._main_channels:
             self._orphan_timer = asyncio.get_running_loop().call_later(self._orphan_timeout, self.stop)
 
-    # ---- Operations (see "The control protocol" in DESIGN.md). `_do_NAME` handles the operation NAME, and the
-    # annotation of `argument` is the type to which it is decoded. Descriptors that a handler leaves in `fds` are
-    # closed.
+    # ---- Operations (see "The control protocol" in DESIGN.md). The method `_do_NAME` handles the operation NAME. The
+    # request's argument is decoded to the annotated type of the parameter `argument`. After a handler returns, all
+    # descriptors that remain in `fds` are closed.
 
     async def _do_hello(self, argument: str | None, fds: list[int]) -> HandlerResult:
         table = self._data_plane.fault_table
@@ -217,7 +218,7 @@ class ControlServer:
         return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Return the telemetry. "Cells" is the protocol's name for the traffic statistics of single seconds."""
+        """Return the telemetry. "Cells" is the protocol's term for buckets, each with one second of statistics."""
         buckets, dropped_count = self._data_plane.take_buckets()
         log_lines = self._log_buffer.drain()
         return Telemetry(buckets, dropped_count, log_lines, self._data_plane.aggregator.traffic.to_builtins()), []
@@ -226,7 +227,7 @@ class ControlServer:
         return self._data_plane.stats(), []
 
     async def _do_shutdown(self, argument: None, fds: list[int]) -> HandlerResult:
-        # The delay lets the response go out.
+        # Stop after a delay, so that the response can be sent first.
         asyncio.get_running_loop().call_later(limits.CONTROL_RETRY_DELAY, self.stop)
         return None, []
 
@@ -236,9 +237,10 @@ class _StopServing(Exception):
 
 
 def listening_socket(fd: int) -> socket.socket:
-    """Take ownership of a descriptor, and return it as a listening TCP socket.
+    """Take ownership of the descriptor of a proxy's listening TCP socket, and return it as a socket object.
 
-    A socket that has stopped listening because of a fault is accepted too.
+    An injected fault can make a proxy's socket stop listening. This function therefore requires only that the socket is
+    bound and not connected.
 
     Raises:
         UsageError: The descriptor is not such a socket. The descriptor is then closed.
@@ -274,7 +276,7 @@ def is_authorized(sock: socket.socket) -> bool:
 
 
 def open_control_socket(path: Path) -> socket.socket:
-    """Listen at `path`, accessible only to this user. A socket file that a dead process left behind is replaced.
+    """Listen at `path` on a socket that only this user can access. Replace a socket file left by a dead process.
 
     Raises:
         HostEnvironmentError: The socket cannot be opened, or the path is in use.

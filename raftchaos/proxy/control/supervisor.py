@@ -1,13 +1,13 @@
 """Supervises the proxy process from within the main process.
 
-The supervisor starts the proxy process, or *adopts* one that has outlived the previous main process. It keeps the
-*desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the supervisor
-starts another and restores that state.
+The supervisor starts the proxy process, or *adopts* one that has outlived the previous main process. The supervisor
+keeps the *desired state*: the listening sockets, the leases and the faults. If the proxy process exits or hangs, the
+supervisor starts another and restores that state.
 
 `ProxyProcessHandle` represents the operating system process, whether it was started or adopted.
 
-A *lease* is the time until which faults may stay active. A fault's *effects* are counters of what it has affected. A
-*traffic bucket* holds the statistics of one second.
+A *lease* is the time until which faults may stay active. A fault's *key* is its unique ID, and its *effects* are
+counters of what it has affected. A *traffic bucket* holds the statistics for one second.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ class ProxyProcessHandle:
     """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
 
     def __init__(self, pid: int, popen: spawn.Process | None) -> None:
-        """Open the process. `popen` is None if it was adopted. Raises ProcessLookupError if it does not exist."""
+        """Open a handle on the process `pid`. Raises ProcessLookupError if the process does not exist.
+
+        `popen` is None if the process was adopted.
+        """
         self.pid = pid
         self._popen = popen
         self._pidfd = os.pidfd_open(pid)
@@ -90,8 +93,8 @@ class ProxyProcessHandle:
     def is_hung(self, previous_ticks: int) -> bool:
         """Return whether the process is making no progress.
 
-        A process is hung if it is stopped or dead, or if it has used no CPU time beyond `previous_ticks` and is waiting
-        for neither a CPU nor a disk.
+        A stopped or dead process counts as hung. Any other process is hung if its CPU time has not grown beyond
+        `previous_ticks`, unless it is waiting for a CPU or a disk.
         """
         state, ticks = self._read_stat()
         is_stopped_or_dead = state in "TtZX"
@@ -120,7 +123,10 @@ class ProxyProcessHandle:
                 signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     async def wait_or_kill(self, timeout: float) -> None:
-        """Wait for the process to exit, and release the handle. Kill it after `timeout` seconds or on cancellation."""
+        """Wait for the process to exit, and release the handle.
+
+        Kill the process if it is still running after `timeout` seconds, or if this call is canceled.
+        """
         try:
             async with asyncio.timeout(timeout):
                 await self.wait()
@@ -179,14 +185,16 @@ class ProxySupervisor:
         self._desired_faults: dict[str, FaultSpec] = {}
         self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
         self._lost_process_effects: dict[str, Effects] = {}
-        self._inherited_sockets: dict[str, HasFileno] = {}  # These come from a process of another release.
+        # The listening sockets that were taken over from a proxy process of another raftchaos release.
+        self._inherited_sockets: dict[str, HasFileno] = {}
         self._lease_ends = dict.fromkeys(LEASES, 0.0)
         self._lease_changed = asyncio.Event()
         self._injections_in_flight = 0
         self._start_lock = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
         self._calls_in_flight: dict[str, asyncio.Future[Any]] = {}
-        self._pending_reverts: dict[str, None] = {}  # This ordered set has the keys whose revert was not sent yet.
+        # An ordered set of the fault keys waiting to be reverted.
+        self._pending_reverts: dict[str, None] = {}
         self._reverted_effects: dict[str, Effects] = {}  # These are kept until `forget` is called.
         self._revert_lock = asyncio.Lock()
         self._buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
@@ -195,8 +203,8 @@ class ProxySupervisor:
         self.traffic = TrafficTotals()
         """The traffic totals of the process at its last ping.
 
-        The totals of a lost process remain until its successor reports, because a counter that dropped to 0 and then
-        returned to its old value would look like new traffic.
+        When a process is lost, its totals are kept until the next process reports its own. If a counter were reset to 0
+        and then returned to its old value, the increase would look like new traffic.
         """
         self.restarts = 0
         """The number of times that a lost process was replaced."""
@@ -281,7 +289,7 @@ class ProxySupervisor:
                     await child.wait()
                 return "the process has exited"
             try:
-                if self._client is None or self._client.is_closed:  # A call has timed out.
+                if self._client is None or self._client.is_closed:  # The client closes when a call times out.
                     self._client = await self._connect()
                 if self._desired_faults or self._current_effects:
                     self._current_effects = await self._client.effects()
@@ -301,8 +309,8 @@ class ProxySupervisor:
     async def _discard_process(self) -> None:
         """Save the effects of a lost process, and kill it if it is still running."""
         self._set_client(None)
-        for key, effect in self._current_effects.items():
-            self._lost_process_effects[key] = merge_effects([self._lost_process_effects.pop(key, {}), effect])
+        for key, effects in self._current_effects.items():
+            self._lost_process_effects[key] = merge_effects([self._lost_process_effects.pop(key, {}), effects])
         while len(self._lost_process_effects) > limits.MAX_RETAINED_EFFECTS:
             del self._lost_process_effects[next(iter(self._lost_process_effects))]
         self._current_effects = {}
@@ -314,7 +322,8 @@ class ProxySupervisor:
     async def _adopt(self) -> bool:
         """Take over a running proxy process, and return whether that succeeded.
 
-        A process of another release is shut down instead, after its listening sockets have been taken.
+        If the process runs another release of raftchaos, take over only its listening sockets, shut it down, and return
+        False.
         """
         try:
             client = await ProxyClient.connect(self._socket_path)
@@ -337,7 +346,7 @@ class ProxySupervisor:
             return False
         log.info("adopted the proxy process %d, which outlived the previous main process", self._child.pid)
         self._current_effects = await client.effects()
-        await client.set_faults(())  # Its faults belong to the previous main process.
+        await client.set_faults(())  # Revert the faults of the previous main process.
         self._set_client(client)
         return True
 
@@ -397,11 +406,15 @@ class ProxySupervisor:
     # ---- Leases
 
     def set_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease without waiting for the process. The extension is sent only if there are faults."""
+        """Extend a lease without waiting for the proxy process.
+
+        The extension is sent only if a fault is active or being injected. Otherwise, the proxy process receives it when
+        the next fault is injected.
+        """
         self._drop_expired_faults()
         if end > self._lease_ends[lease]:
             self._lease_ends[lease] = end
-            if self._desired_faults or self._injections_in_flight:  # Otherwise, the next injection carries the lease.
+            if self._desired_faults or self._injections_in_flight:
                 self._lease_changed.set()
 
     def _drop_expired_faults(self) -> None:
@@ -422,7 +435,8 @@ class ProxySupervisor:
         while True:
             await self._lease_changed.wait()
             self._lease_changed.clear()
-            with contextlib.suppress(RaftchaosError):  # A restarted process receives the leases as well.
+            # If the process is lost, its replacement receives the leases.
+            with contextlib.suppress(RaftchaosError):
                 if self._client is not None:
                     await self._send_all_leases(self._client)
 
@@ -452,20 +466,20 @@ class ProxySupervisor:
             raise ProxyUnavailable("the proxy process exited while injecting the fault")
 
     async def revert(self, key: str) -> Effects:
-        """Revert a fault, remove it from the desired state, and return its effect. Idempotent.
+        """Revert a fault, remove it from the desired state, and return its effects. Idempotent.
 
         Raises:
-            ProxyUnavailable: A process is running but does not respond. If the process has exited, its faults are gone,
-                and no error is raised.
+            ProxyUnavailable: The proxy process is running but does not respond. A process that has exited causes no
+                error, because its faults have ended with it.
         """
         self._desired_faults.pop(key, None)
-        effect: Effects = {}
+        final_effects: Effects = {}
         try:
             async with asyncio.timeout(limits.CONTROL_CALL_TIMEOUT):
                 async with self._start_lock:
                     client = self._client
                 if client is not None:
-                    effect = await self._revert_batched(client, key)
+                    final_effects = await self._revert_batched(client, key)
                 elif self._child is not None and self._child.is_alive:
                     raise ProxyUnavailable("the proxy process does not respond; it is being killed")
         except TimeoutError:
@@ -474,7 +488,9 @@ class ProxySupervisor:
             if self._child is not None and self._child.is_alive:
                 raise
         self._desired_faults.pop(key, None)  # A concurrent injection may have added it again.
-        return merge_effects([self._lost_process_effects.get(key, {}), effect or self._current_effects.get(key, {})])
+        return merge_effects(
+            [self._lost_process_effects.get(key, {}), final_effects or self._current_effects.get(key, {})]
+        )
 
     async def _revert_batched(self, client: ProxyClient, key: str) -> Effects:
         """Revert a fault. Reverts that are requested while a call is in progress are batched into the next call."""
@@ -504,7 +520,10 @@ class ProxySupervisor:
         return await self._coalesce("active", self._require_client().active)
 
     async def _coalesce(self, name: str, call: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Share one call among all concurrent callers with the same `name`, because every fault polls the same data."""
+        """Run `call`, or wait for the result of a call with the same `name` that is already in progress.
+
+        The same data is polled separately for every active fault, so this avoids many identical requests.
+        """
         future = self._calls_in_flight.get(name)
         if future is None:
             future = self._calls_in_flight[name] = asyncio.ensure_future(call())
@@ -512,16 +531,20 @@ class ProxySupervisor:
         return cast(T, await shielded(future))
 
     async def forget(self, key: str) -> None:
-        """Discard the effect of a reverted fault. Idempotent."""
+        """Discard the effects of a reverted fault. Idempotent."""
         for effects_by_key in (self._lost_process_effects, self._current_effects, self._reverted_effects):
             effects_by_key.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
 
     async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Send new trials to the faults whose keys have this prefix, and return their results. Raises ProxyUnavailable.
+        """Send new trials to the faults whose keys have this prefix, and return the results since the last call.
 
-        A *trial* is one request with a chosen set of faults, in the automatic search for faults that break a service.
+        raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
+        which a chosen set of faults is applied. `assignment` holds the trials for the next few seconds.
+
+        Raises:
+            ProxyUnavailable: The proxy process does not respond.
         """
         return await self._require_client().exchange(key_prefix, assignment, self._clock.boot())
 
