@@ -3,6 +3,8 @@
 A *pod rule* selects pods by namespace, labels, service or name. The Kubernetes API server lists the pods that match a
 rule. The targets are chosen among the pods that are running and have opted in to faults. The choice depends on the
 experiment's seed, so it is reproducible.
+
+A *peer* is a running raftchaos server. A pod can be targeted only if a peer runs on the pod's Kubernetes node.
 """
 
 from __future__ import annotations
@@ -44,24 +46,29 @@ _LOOKUP_TIMEOUT_SECONDS: Final = 10.0
 async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
     """Return the experiment with the pods that its rules select now, preferring pods that it already targets.
 
+    Args:
+        nodes: The raftchaos cluster's records of its peers, by peer name. These are not Kubernetes nodes.
+
     Raises:
-        Refused: If a rule selects no pods, or the experiment's user lacks access to them.
+        Refused: If a rule selects no pods, or the user who submitted the experiment lacks access to the pods.
         ApiServerFailed: If the API server fails or does not respond in time.
     """
     if not orchestration.targets_pods:
         return orchestration
-    peers = {node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels}
+    peer_by_kubernetes_node = {
+        node.labels[NODE_LABEL]: name for name, node in sorted(nodes.items()) if NODE_LABEL in node.labels
+    }
     try:
         server = Kubernetes(in_cluster_url())
     except UsageError:
-        peer_names = ", ".join(peers.values()) or "there is none, see docs/kubernetes.md"
+        peer_names = ", ".join(peer_by_kubernetes_node.values()) or "there is none, see docs/kubernetes.md"
         raise Refused(
             "this peer does not run in Kubernetes, so it cannot look up pods",
             hint=f"use a peer in Kubernetes (--peer): {peer_names}",
         ) from None
     try:
         async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
-            return await asyncio.to_thread(_resolve_steps, server, orchestration, peers)
+            return await asyncio.to_thread(_resolve_steps, server, orchestration, peer_by_kubernetes_node)
     except TimeoutError:
         raise ApiServerFailed(f"the API server did not list the pods within {_LOOKUP_TIMEOUT_SECONDS:.0f} s") from None
 
@@ -69,12 +76,14 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
 def _resolve_steps(
     server: Kubernetes, orchestration: ResolvedOrchestration, peers: Mapping[str, str]
 ) -> ResolvedOrchestration:
+    """Return the experiment with the target pods of each step filled in. See `choose_pods` for `peers`."""
     authorize_requests(server, orchestration)
     pods_by_rule: dict[tuple[bytes, bool], list[Pod]] = {}
     preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
     steps = []
     for step in orchestration.steps:
         pods_by_uid: dict[str, Pod] = {}
+        # Faults that act on the owner of a pod, such as a ReplicaSet, need only one pod of each owner.
         one_per_owner = all(
             fault.type in FAULTS and FAULTS[fault.type].parameters.targets_controllers for fault in step.faults
         )
@@ -145,13 +154,13 @@ def choose_pods(
     *,
     one_per_owner: bool = False,
 ) -> list[Pod]:
-    """Choose the target pods of a rule from the candidates.
+    """Choose the target pods of a rule from the candidates in `pods`.
 
     Args:
-        ports: The target ports by number or name. If empty, all ports that a pod declares.
-        peers: The names of this cluster's peers, by the Kubernetes node on which they run.
-        preferred_uids: The pods to choose first.
-        one_per_owner: Keep only one pod of each owner, such as a ReplicaSet.
+        ports: The target ports by number or name. If empty, all TCP ports that a pod declares are targeted.
+        peers: Maps the name of each Kubernetes node to the name of the peer that runs on it.
+        preferred_uids: The UIDs of the pods to choose first.
+        one_per_owner: Whether to keep only one pod of each owner, such as a ReplicaSet.
 
     Raises:
         Refused: If the required pods are not running, do not allow faults, or cannot be targeted.
@@ -182,7 +191,7 @@ def choose_pods(
         sort_by_hash(seed, list(consenting_pods)),
         key=lambda name: _metadata(consenting_pods[name])["uid"] not in preferred_uids,
     )
-    # A rule without a count selects all pods that it names, or else a single pod.
+    # A rule without a count or percentage selects all pods that it names. If it names none, it selects one pod.
     names = sorted(ranked_names[: count or len(rule.names) or 1])
     if one_per_owner:
         names = sorted({controller_of(_metadata(consenting_pods[name])): name for name in names}.values())
@@ -191,22 +200,24 @@ def choose_pods(
 
 def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
     name = _metadata(manifest)["name"]
-    node = manifest["spec"]["nodeName"]
-    containers = [entry["name"] for entry in manifest["spec"]["containers"]]
-    if rule.container and rule.container not in containers:
+    kubernetes_node = manifest["spec"]["nodeName"]
+    container_names = [entry["name"] for entry in manifest["spec"]["containers"]]
+    if rule.container and rule.container not in container_names:
         raise Refused(
             f"the pod {rule.namespace}/{name} has no container {rule.container}; "
-            f"its containers are {', '.join(containers)}"
+            f"its containers are {', '.join(container_names)}"
         )
-    if node not in peers:
+    if kubernetes_node not in peers:
         raise Refused(
-            f"the pod {rule.namespace}/{name} is on the node {node}, which runs no peer of this cluster",
+            f"the pod {rule.namespace}/{name} is on the node {kubernetes_node}, which runs no peer of this cluster",
             hint="apply the manifests in deploy/kubernetes/nodes, which start a peer on each node",
         )
-    container = rule.container or containers[0]
-    open_ports = _tcp_ports(manifest, ports)
-    probes = tuple(dict.fromkeys(probe for probe in _kubelet_probes(manifest["spec"]) if probe.port in open_ports))
-    return Pod(rule.namespace, name, _metadata(manifest)["uid"], container, peers[node], open_ports, probes)
+    container = rule.container or container_names[0]
+    target_ports = _tcp_ports(manifest, ports)
+    probes = tuple(dict.fromkeys(probe for probe in _kubelet_probes(manifest["spec"]) if probe.port in target_ports))
+    return Pod(
+        rule.namespace, name, _metadata(manifest)["uid"], container, peers[kubernetes_node], target_ports, probes
+    )
 
 
 def _tcp_ports(pod: Json, requested_ports: Sequence[int | str]) -> tuple[int, ...]:
@@ -228,7 +239,7 @@ def _kubelet_probes(spec: Json) -> Iterator[KubeletProbe]:
         for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
             probe = container.get(kind, {})
             http, tcp, grpc = (probe.get(field) for field in ("httpGet", "tcpSocket", "grpc"))
-            # With `host`, the probe bypasses the pod.
+            # A probe that sets `host` is sent to that host instead of the pod.
             if (handler := http or tcp or grpc) is None or handler.get("host"):
                 continue
             port = handler["port"] if isinstance(handler["port"], int) else ports_by_name.get(handler["port"], 0)

@@ -1,13 +1,14 @@
 """Connects the probe process, the load process and the analyst to the components that use their results.
 
-All three are child processes. The probe process runs *probes*, which are repeated checks of a service. The load process
-generates *loads*, which are requests at a constant rate. The *analyst* records metrics and detects anomalies.
+The probe process runs *probes*, which are repeated checks of a service. The load process generates *loads*, which are
+streams of requests at a constant rate. The *analyst* records metrics and detects anomalies. All three are children of
+the main process of a *peer*, a running raftchaos server.
 
-`Monitoring` creates and connects these components. Traffic passes between them in *traffic buckets*, each of which
+`Monitoring` creates and connects these components. They exchange traffic statistics in *traffic buckets*, each of which
 holds the serialized statistics of one second.
 
-The probe process also makes the requests of *hooks* (actions that an experiment triggers) and of notifiers.
-`ProbeMultiplexer` lets all these users share the process.
+The probe process also sends requests for *hooks* (actions that an experiment triggers) and for *notifiers* (which
+report events to external services). `ProbeMultiplexer` lets probes, hooks and notifiers share the process.
 """
 
 from __future__ import annotations
@@ -45,10 +46,17 @@ _NO_REPEAT_INTERVAL_SECONDS: Final = 3600.0
 
 
 class ProbeMultiplexer:
-    """Merges the probes of several owners into the single set that the probe process runs."""
+    """Merges the probes of several owners into the single set that the probe process runs.
+
+    An *owner* is a string that identifies one source of probes, such as "hooks".
+    """
 
     def __init__(self, set_all_probes: Callable[[Mapping[str, ResolvedProbe]], None]) -> None:
-        """Create the multiplexer. `set_all_probes` replaces the running probes, whose results go to `on_result`."""
+        """Create the multiplexer. The caller must pass the results of the probes to `on_result`.
+
+        Args:
+            set_all_probes: Replaces the whole set of probes that the probe process runs.
+        """
         self._set_all_probes = set_all_probes
         self._probes_by_owner: dict[str, Mapping[str, ResolvedProbe]] = {}
         self._pending_results: dict[str, asyncio.Future[ProbeFailure | None]] = {}
@@ -86,7 +94,7 @@ class ProbeMultiplexer:
 
 
 class Monitoring:
-    """The main process's side of probes, loads, hooks, health and analytics."""
+    """The main process's components for probes, loads, hooks, health checks and analytics."""
 
     def __init__(
         self,
@@ -102,7 +110,8 @@ class Monitoring:
         """Create and connect the components.
 
         Args:
-            reverting: Returns the IDs of the runs (experiment steps on this node) whose revert has failed so far.
+            reverting: Returns the IDs of the runs (experiment steps on this peer) whose faults could not be reverted
+                yet.
             on_bucket: Receives each traffic bucket of the proxies.
         """
         data_dir = settings.data_dir
@@ -152,7 +161,8 @@ class Monitoring:
         self.probe_multiplexer.on_result(result)
 
     def _on_event(self, event: Event) -> None:
-        if self._peer.log.status().ready:  # Entries that are replayed at startup have already been counted.
+        # Ignore the events that are replayed from the Raft log at startup, because they have already been counted.
+        if self._peer.log.status().ready:
             self._live_events.on_event(event, self._peer.state)
             self.analytics_feed.on_event(event)
             self.report_store.on_event(event)
@@ -167,7 +177,10 @@ class Monitoring:
         self.report_store.on_load_bucket(key, bucket)
 
     def _run_ended_at(self, run_id: str) -> float | None:
-        """Return the Unix time at which a run ended, None if it has not, or the current time for an unknown run."""
+        """Return the Unix time at which a run ended, or None if the run has not ended.
+
+        For an unknown run, return the current time.
+        """
         run = self._peer.state.runs.get(RunId.parse(run_id))
         if run is not None and not run.ended:
             return None

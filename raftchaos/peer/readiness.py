@@ -1,9 +1,10 @@
-"""The liveness and readiness checks of a peer, and the reasons why its node is degraded.
+"""The liveness and readiness checks of a peer, and the reasons why it may be degraded.
 
-A *degraded* node gets no new *runs* (steps of experiments). The checks cover the event loop, the disk, the Raft replica
-and the child processes. One of those is the *reaper*, the watchdog that reverts faults if the main process dies.
+A *peer* is a running raftchaos server. A *degraded* peer gets no new *runs* (steps of experiments). The checks cover
+the event loop, the disk, the Raft replica and the child processes. One child process is the *reaper*, the watchdog that
+reverts faults if the main process dies.
 
-`DiskHealth` makes test writes, to detect a full, failing or slow disk before Raft depends on it.
+`DiskHealth` makes test writes to detect a full, failing or slow disk before a Raft write is affected.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.
 _DISK_CHECK_INTERVAL_SECONDS: Final = 2.0
-_DISK_TIMEOUT_SECONDS: Final = 5.0  # A slower disk check marks the node as degraded.
+_DISK_TIMEOUT_SECONDS: Final = 5.0  # If a disk check takes longer than this, the peer is degraded.
 
 _TEST_ALLOCATION_BYTES: Final = 256 * 1024
-"""The size of a test allocation, which is the only way to detect an exhausted quota."""
+"""The disk space that each test write allocates. Allocating is the only way to detect an exhausted quota."""
 _SLOW_SYNC_STREAK: Final = 3
 """The number of consecutive slow syncs after which a disk counts as slow. Every disk is slow occasionally."""
 
@@ -44,9 +45,11 @@ class DiskHealth:
     def __init__(self, data_dir: Path) -> None:
         self._data_dir = data_dir
         self._raft_dir = data_dir / "raft"
-        # Keeping the directory open prevents the reuse of its inode, so that a replacement is detected.
+        # While the directory is open, its inode number cannot be reused, so a replaced directory has another number.
         self._raft_dir_fd = os.open(self._raft_dir, os.O_RDONLY | os.O_DIRECTORY)
-        self._sync_fd = -1  # An unnamed file. One byte is written to it and synced, as for a Raft vote.
+        # An unnamed file, or -1 if it is not open. Each check writes one byte to it and syncs it, to imitate the write
+        # that stores a Raft vote.
+        self._sync_fd = -1
         self._sync_seconds = deque([0.0], _SLOW_SYNC_STREAK)
 
     def problems(self) -> list[str]:
@@ -63,7 +66,10 @@ class DiskHealth:
         return disk_space_problems(self._data_dir) or self._test_write()
 
     def _test_write(self) -> list[str]:
-        """Write and sync a file, because quotas, permissions, failures and slowness show up only then."""
+        """Write and sync a file, and return a message for each problem.
+
+        Only a real write reveals an exhausted quota, missing permissions, or a failing or slow disk.
+        """
         try:
             descriptor = self._open_temporary_file()
             try:
@@ -77,7 +83,7 @@ class DiskHealth:
             os.fdatasync(self._sync_fd)
             self._sync_seconds.append(time.monotonic() - started_at)
         except OSError as error:
-            # The file system does not support the test.
+            # These errors mean that the file system does not support the test.
             if error.errno in (errno.EOPNOTSUPP, errno.EINVAL, errno.EISDIR):
                 return []
             return [f"cannot write to the data directory: {error.strerror}"]
@@ -94,7 +100,8 @@ class DiskHealth:
     def close(self) -> None:
         """Close the files."""
         os.close(self._raft_dir_fd)
-        # A hanging check may resume later, and must not write to a reused descriptor.
+        # A check that hangs in its thread may resume after the descriptor number has been reused for another file.
+        # Clear the attribute before closing, so that the check does not write to that file.
         sync_fd = self._sync_fd
         self._sync_fd = -1
         if sync_fd >= 0:
@@ -104,7 +111,7 @@ class DiskHealth:
 class EventLoopLag:
     """An exponentially weighted moving average of the event loop's lag, in seconds.
 
-    Each measurement is capped, so that a single stall cannot degrade the node and cause experiments to be refused.
+    Each measurement is capped, so that a single stall cannot degrade the peer and cause experiments to be refused.
     """
 
     def __init__(self) -> None:
@@ -130,6 +137,12 @@ class ReadinessMonitor:
         proxy: ProxySupervisor,
         proxies: ProxyManager,
     ) -> None:
+        """Create the monitor.
+
+        Args:
+            proxy: The supervisor of the child process that runs all proxies.
+            proxies: The manager of the individual proxies.
+        """
         self._disk = DiskHealth(data_dir)
         self._peer = peer
         self._replica = replica
@@ -143,7 +156,7 @@ class ReadinessMonitor:
         self._disk_check_started_at = float("inf")  # Infinite while no check is in progress.
 
     def degraded_reasons(self) -> list[str]:
-        """Return the reasons why this node should get no new runs. They are sent to the leader with every ping."""
+        """Return the reasons why this peer should get no new runs. They are sent to the leader with every ping."""
         reasons = list(self._agent.problems())
         if not self._proxy.ready:
             reasons.append("the proxy process is restarting")
@@ -160,8 +173,9 @@ class ReadinessMonitor:
     def health(self) -> PeerHealth:
         """Return the result for `/healthz` and `/readyz`.
 
-        A peer is not ready until it has registered: until then, the cluster knows only the peer's previous start, and
-        may be about to mark the node and all its runs as failed.
+        A peer registers with the cluster each time it starts, and is not ready until it has done so. Before that, the
+        cluster's records still describe the peer's previous process, so the cluster may be about to mark the peer and
+        all its runs as failed.
         """
         is_live = not self._replica.stopped.is_set() and not self._peer.machine.incompatibility_reason
         status = self._replica.status()

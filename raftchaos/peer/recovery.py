@@ -1,4 +1,7 @@
-"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory."""
+"""Disaster recovery for a lost cluster: backups, and offline operations on a stopped peer's data directory.
+
+A *peer* is a raftchaos server that is a member of a Raft cluster.
+"""
 
 from __future__ import annotations
 
@@ -56,15 +59,15 @@ def inspect_directory(data_dir: Path) -> RecoveryCandidate:
 
 
 def force_new_cluster(data_dir: Path) -> str:
-    """Make the peer the only voter of a new cluster, and return the cluster's ID.
+    """Make the peer the founder and only voter of a new cluster, and return the cluster's ID.
 
     Raises the same errors as `inspect_directory`.
     """
     with _open_directory(data_dir) as (directory, identity):
-        cluster = uuid.uuid4().hex
-        raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster)
-        directory.adopt_cluster(cluster, founds=True)
-        return cluster
+        cluster_id = uuid.uuid4().hex
+        raft_files.force_new_cluster(data_dir, name=identity.name, cluster_id=cluster_id)
+        directory.adopt_cluster(cluster_id, founds=True)
+        return cluster_id
 
 
 def read_backup(path: Path) -> backup.Backup:
@@ -110,24 +113,25 @@ def restore(
                 f"{data_dir} already belongs to the peer {directory.identity.name}",
                 hint="give an empty folder with --data-dir",
             )
+        # An incarnation is one start of a peer.
         directory.begin_incarnation(name, clock)
-        cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
+        cluster_id = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         bootstrap.create_from_state(
             data_dir,
-            cluster_id=cluster,
+            cluster_id=cluster_id,
             name=name,
             address=address,
             state=restored_state.state,
             index=restored_state.index,
         )
-        authority = CertificateAuthority.create(cluster)
+        authority = CertificateAuthority.create(cluster_id)
         keystore = Keystore(data_dir)
         keystore.write_authority(authority)
         keystore.write_authorities([authority.certificate])
         directory.mark_raft_files_created()
     finally:
         directory.close()
-    return cluster, restored_state
+    return cluster_id, restored_state
 
 
 def write_backup(path: Path, data: bytes) -> backup.Backup:

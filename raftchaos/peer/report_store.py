@@ -1,10 +1,12 @@
-"""Stores what this node observed during each task, for the task's report.
+"""Stores what this peer observed during each task, for the task's report.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. A *load* is a stream of requests that
-raftchaos itself sends. Traffic statistics arrive in *buckets* of one second.
+A *peer* is a running raftchaos server. A *task* is an accepted experiment, and a *run* is one step of a task on one
+peer. A *load* is a stream of requests that raftchaos itself sends. Traffic statistics arrive in *buckets* of one
+second. A *sample* holds the results of a probe (a repeated check of a service) during a short interval. The *baseline*
+is the period just before a task.
 
-Traffic and probe samples are collected in memory while a task runs. When the task ends, they are summarized in one
-file. The oldest files are deleted to limit their number and total size.
+Traffic statistics and samples are collected in memory while a task runs. When the task ends, they are summarized in one
+file. The oldest files are deleted to limit the number and total size of the files.
 """
 
 from __future__ import annotations
@@ -53,12 +55,12 @@ from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
-_MAX_TOTAL_BYTES: Final = 64 * 1024 * 1024  # A file typically has 50 KiB.
+_MAX_TOTAL_BYTES: Final = 64 * 1024 * 1024  # The limit for all files together. A typical file is 50 KiB.
 LOGGER = logging.getLogger(__name__)
 
 
 TargetsByRun = dict[RunId, tuple[str, ...]]
-"""The targets of each run, which the replicated state forgets when the run ends."""
+"""The targets of each run. They are kept here because the replicated state drops them when the run ends."""
 
 
 class _TaskObservations(NamedTuple):
@@ -77,16 +79,18 @@ class _TaskObservations(NamedTuple):
 class ReportStore:
     """Collects and stores the data for task reports.
 
-    Client traffic is taken from a task's loads or, if it has none, from this peer's proxies. The public methods must be
-    called on the event loop's thread; a worker thread summarizes and writes.
+    The traffic statistics in a report come from the task's loads or, if the task has no loads, from this peer's
+    proxies. The public methods must be called on the event loop's thread. A worker thread summarizes the data and
+    writes the files.
     """
 
     def __init__(self, folder: Path, peer: PeerContext, samples: Callable[[], tuple[TaskSample, ...]]) -> None:
-        """Create the store. `samples` returns this node's samples for all unfinished tasks."""
+        """Create the store. `samples` returns this peer's samples for all unfinished tasks."""
         self._folder = folder
         self._peer = peer
         self._samples = samples
         self._proxy_seconds: deque[TrafficSecond] = deque(maxlen=MAX_RECORDED_SECONDS)
+        # A copy of `_proxy_seconds` that is shared by the tasks that end before the next bucket arrives.
         self._cached_proxy_seconds: tuple[TrafficSecond, ...] = ()
         self._load_seconds: dict[str, deque[TrafficSecond]] = {}  # By task.
         self._proxy_times = BucketClock(PROXY_BUCKET_LAG_MS)
@@ -94,7 +98,8 @@ class ReportStore:
         # The protocol operations (such as queries) of each recent second in which no task existed.
         self._baseline_operations: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
         self._operations: dict[str, TaskOperations] = {}  # By task.
-        self._previous_tasks: frozenset[str] = frozenset()  # The tasks that existed at the previous bucket.
+        # The tasks that existed when the latest bucket arrived.
+        self._previous_tasks: frozenset[str] = frozenset()
         self._targets: dict[str, TargetsByRun] = {}  # By task.
         self._pending_writes: deque[_TaskObservations] = deque()
         self._wake = asyncio.Event()
@@ -107,7 +112,7 @@ class ReportStore:
         self._previous_tasks = frozenset(tasks)
         if previous_tasks and previous_tasks.isdisjoint(tasks):
             # All previous tasks have ended, though a new one may have begun.
-            self._proxy_seconds.clear()  # Traffic under faults is no baseline for the next task.
+            self._proxy_seconds.clear()  # Traffic under faults must not become the next task's baseline.
         if not tasks:
             self._load_seconds.clear()
             self._targets.clear()
@@ -115,6 +120,7 @@ class ReportStore:
             TrafficSecond.from_bucket(self._proxy_times.start_ms(self._now_ms(), decode_start_time(bucket)), bucket)
         )
         self._cached_proxy_seconds = ()
+        # While no task exists, keep only enough traffic for a baseline.
         while not self._previous_tasks and len(self._proxy_seconds) > BASELINE_SECONDS:
             self._proxy_seconds.popleft()
         self._add_operations(decode_operations(bucket))
@@ -137,7 +143,11 @@ class ReportStore:
         return self._operations[task].to_records() if task in self._operations else ()
 
     def on_load_bucket(self, key: str, bucket: bytes) -> None:
-        """Record one second of a load. `key` has the form `TASK/INDEX`. Raises `UsageError` for a bad bucket."""
+        """Record one second of a load's traffic. Raises `UsageError` if the bucket is invalid.
+
+        Args:
+            key: The load's key in the form `TASK/INDEX`, where `INDEX` is the load's position in the experiment.
+        """
         task, _, load_index = key.rpartition("/")
         tasks = self._peer.machine.state.tasks
         if task in tasks:
@@ -150,7 +160,7 @@ class ReportStore:
         return int(self._peer.clock.wall() * 1000)
 
     def on_event(self, event: Event) -> None:
-        """Remember the targets of each run that may start, and queue a task's data for writing when the task ends."""
+        """Remember a run's targets when it is allowed to start, and queue a task's data for writing when it ends."""
         previous_state = self._peer.machine.previous_state
         if event.type is EventType.RUN_STATUS and event.data["to"] == RunStatus.GRANTED:
             run = RunId.parse(event.run)
@@ -228,7 +238,7 @@ class ReportStore:
                         self._path(task), formats.TASK_REPORT, self._summarize(observations, MAX_RECORDED_SECONDS)
                     )
                     self._delete_oldest()
-                except Exception as error:  # noqa: BLE001 - one task's data could otherwise crash every peer
+                except Exception as error:  # noqa: BLE001 - one task's bad data must not crash every peer
                     LOGGER.error("cannot store this node's report data for the task %s: %r", task, error)
 
     def _summarize(self, observations: _TaskObservations, max_seconds: int) -> TaskRecord:

@@ -1,4 +1,4 @@
-"""Runs a peer's audit trail and, while the peer leads, the delivery of notifications."""
+"""Writes a peer's audit trail, and delivers notifications while the peer is the cluster's leader."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from raftchaos.telemetry.counts import PeerCounters
 
 
 class Reporting:
-    """The audit trail and the notifiers. Create this before the peer applies its first log entry."""
+    """The audit trail and the notifiers. Create this object before the peer applies its first Raft log entry."""
 
     def __init__(
         self,
@@ -28,7 +28,13 @@ class Reporting:
         counts: PeerCounters,
         run_probe: RunProbe,
     ) -> None:
-        """Create the notifiers, which send their requests through `run_probe`, and open the audit trail.
+        """Create the notifiers and open the audit trail.
+
+        Args:
+            cluster: The ID of the cluster.
+            counts: The counters that this peer exports as metrics.
+            run_probe: Runs a probe (a check such as an HTTP request) once in a sandboxed process. The notifiers send
+                their requests as such probes.
 
         Raises:
             HostEnvironmentError: If a notifier's secret is unreadable, or the audit trail is not writable.

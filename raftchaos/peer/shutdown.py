@@ -22,7 +22,7 @@ class ShutdownMonitor:
         """Return when a shutdown is requested, or raise the error that forces one.
 
         Args:
-            running: The asyncio task that runs the peer's components. Its failure is one such error.
+            running: The asyncio task that runs the peer's components. If it fails, its error is raised.
             stop_requested: The event that requests a shutdown.
         """
         wake = asyncio.Event()
@@ -36,7 +36,8 @@ class ShutdownMonitor:
             while not stop_requested.is_set():
                 await wake.wait()
                 wake.clear()
-                self.check()  # Check this first, because such a problem is the root cause of any other error.
+                # Call `check` first, because a problem that it finds is the root cause of any error in `running`.
+                self.check()
                 if running.done():
                     await await_unwrapped(running)
         finally:
@@ -45,8 +46,8 @@ class ShutdownMonitor:
     def check(self) -> None:
         """Raise an error if this peer cannot continue.
 
-        That is the case if its release is incompatible with the cluster, it has been removed, a copy of it has taken
-        its place, or its Raft replica has stopped.
+        A peer cannot continue if its raftchaos release is incompatible with the cluster, it has been removed from the
+        cluster, a copy of it has taken its place, or its Raft replica has stopped.
         """
         replica = self._replica
         if self._machine.incompatibility_reason:
@@ -64,25 +65,28 @@ class ShutdownMonitor:
 
     @property
     def removed(self) -> bool:
-        """Whether this peer was a member and no longer is."""
+        """Whether this peer was a member of the cluster and no longer is."""
         identity = self._directory.identity
         return identity is not None and identity.was_admitted and self._replica.removed
 
     def _check_superseded(self) -> None:
-        """Raise `Conflict` if a later start (incarnation) of this peer has registered with the cluster.
+        """Raise `Conflict` if a later incarnation of this peer has registered with the cluster.
 
-        Such a start can only have used a copy of this data directory. The next start from this directory can register
-        again, but does not vote until it has caught up.
+        An *incarnation* is one start of a peer, and has a number that increases with every start. This process is still
+        running, so a later incarnation must have been started from a copy of this data directory.
+
+        Before raising, this method advances the stored incarnation number, so that the peer can register again when it
+        next starts from this directory. The peer then does not vote until it has caught up with the Raft log.
         """
         identity = self._directory.identity
-        node = self._machine.state.nodes.get(self._replica.name)
-        if identity is None or node is None or node.data_directory_id != identity.directory_id:
+        registry_entry = self._machine.state.nodes.get(self._replica.name)
+        if identity is None or registry_entry is None or registry_entry.data_directory_id != identity.directory_id:
             return
-        if node.incarnation > identity.incarnation:
+        if registry_entry.incarnation > identity.incarnation:
             self._replica.report_data_loss("a copy of its data directory has been running in its place")
-            self._directory.advance_incarnation(node.incarnation)
+            self._directory.advance_incarnation(registry_entry.incarnation)
             raise Conflict(
-                f"a later incarnation of {node.name} is registered, from a copy of this data directory",
+                f"a later incarnation of {registry_entry.name} is registered, from a copy of this data directory",
                 hint="if the other peer is no longer running (you restored an older copy), start this peer again; "
                 "otherwise stop one of the two and disable its service, or they will keep replacing each other",
             )

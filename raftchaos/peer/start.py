@@ -1,7 +1,8 @@
 """The entry point of a peer, which locks the data directory and starts the reaper before anything else.
 
-The *reaper* is the watchdog process that reverts faults which a dead peer has left behind. Importing the rest of the
-peer takes seconds on a slow machine, and leftover faults should not wait for that.
+The *reaper* is the watchdog process that reverts the faults left behind by a dead peer. It starts before the rest of
+the peer's modules are imported, because importing them takes seconds on a slow machine, and leftover faults should not
+stay active that long.
 """
 
 from __future__ import annotations
@@ -50,16 +51,19 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
                     error.hint = RunCommand(
                         f"that peer is listening at {settings.listen}; to replace it, stop it first", f"kill {pid}"
                     )
+            # A killed peer that is blocked on disk I/O still holds the lock. Its faults must be reverted anyway.
             with contextlib.suppress(OSError):
                 start_reaper_for_dead_main(settings.data_dir)
             raise
         try:
+            # The undo journal records how to revert each fault. Restore it in case the data directory was emptied.
             with contextlib.suppress(OSError, RaftchaosError):
                 restore_journal(directory.path)
-            with contextlib.suppress(OSError):  # The peer retries later, and reports the error then.
+            with contextlib.suppress(OSError):  # If this fails, the peer retries later and reports any error.
                 # The reaper immediately reverts the faults that a killed peer left behind.
                 start_reaper(directory.path)
-            # Imports create only long-lived objects, so pausing garbage collection saves a seventh of the import time.
+            # Imports create only long-lived objects, so garbage collection would gain little. Pausing it saves a
+            # seventh of the import time.
             gc.disable()
             from raftchaos.peer.main import run
 

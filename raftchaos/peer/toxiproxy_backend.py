@@ -1,4 +1,4 @@
-"""The backend of the toxiproxy-compatible API, which maps its proxy operations to this node's proxies.
+"""The backend of the toxiproxy-compatible API, which maps the API's operations to this peer's proxies.
 
 A *toxic* is toxiproxy's term for a fault on a proxy. A *task* is an experiment that the cluster has accepted.
 """
@@ -18,7 +18,13 @@ class PeerToxiproxyBackend:
     """Gives toxiproxy clients access to proxies. A proxy that uses TLS or is in use by a task cannot be changed."""
 
     def __init__(self, proxies: ProxyManager, toxics: UnmanagedFaults, *, used_by_task: Callable[[str], bool]) -> None:
-        """Create the backend. `used_by_task` returns whether a task uses a target now or is about to."""
+        """Create the backend.
+
+        Args:
+            toxics: The faults that toxiproxy clients have created. No task manages them.
+            used_by_task: Returns whether a task uses a fault target now or is about to. A proxy's target name is
+                `PROXY_TARGET_PREFIX` followed by the proxy's name.
+        """
         self._proxies = proxies
         self._toxics = toxics
         self._used_by_task = used_by_task
@@ -43,14 +49,15 @@ class PeerToxiproxyBackend:
         """Add a proxy without TLS.
 
         Args:
-            called: The name by which toxiproxy clients call the proxy.
-            keep: Whether to write the proxy to disk now. If false, the next `persist` writes it.
+            name: The proxy's name within raftchaos.
+            called: The proxy's name in the toxiproxy-compatible API.
+            keep: Whether to save the proxy's configuration to disk now. If false, the next call to `persist` saves it.
         """
         _refuse_tls(ProxyRecord(name, listen, upstream, None))
         return (await self._proxies.add(name, listen, upstream, called=called, keep=keep)).to_record()
 
     async def persist(self) -> None:
-        """Write all proxies to disk."""
+        """Save the configurations of all proxies to disk."""
         await self._proxies.save()
 
     async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:

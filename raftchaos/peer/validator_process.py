@@ -1,7 +1,8 @@
-"""A fork server for the sandboxed workers that parse and validate documents.
+"""A fork server for the sandboxed workers that parse and validate documents, such as experiment definitions.
 
-`raftchaos.http_server.validator_pool` starts it as `python -m raftchaos.peer.validator_process`. Even callers with
-read-only access can submit documents, so the workers have no privileges: they can only compute and respond.
+In the main raftchaos process, `raftchaos.http_server.validator_pool` starts this server as `python -m
+raftchaos.peer.validator_process`. Even API callers with read-only access can submit documents, so the workers have no
+privileges: they can only compute and respond.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ def main() -> None:
     )
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
     control_socket = socket.socket(fileno=parser.parse_args().socket)
-    if os.sched_getscheduler(0) != os.SCHED_OTHER:  # The main process may have a real-time priority.
+    # Do not keep a real-time priority inherited from the main process.
+    if os.sched_getscheduler(0) != os.SCHED_OTHER:
         os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
     zones = _preload()
     sandbox.drop_privileges()
@@ -81,6 +83,7 @@ def _preload() -> list[ZoneInfo]:
     ):
         importlib.import_module(name)
     scenarios.descriptions()  # This loads the bundled scenario files.
+    # These two calls only make the validators load what they would otherwise load on first use.
     validate_json_path("$")
     validate_regex("")
     return [ZoneInfo(name) for name in available_timezones()]
@@ -94,7 +97,7 @@ def _serve(connection: socket.socket) -> None:
         with connection, connection.makefile("rb") as stream:
             while length_prefix := stream.read(LENGTH_PREFIX_BYTES):
                 function_name, arguments = msgspec.json.decode(stream.read(int.from_bytes(length_prefix)))
-                # On expiry, the signal kills this worker.
+                # If the call uses more CPU time than this, SIGPROF kills this worker.
                 signal.setitimer(signal.ITIMER_PROF, limits.VALIDATION_CPU_SECONDS)
                 response = _call_and_encode(pkgutil.resolve_name(function_name), arguments)
                 signal.setitimer(signal.ITIMER_PROF, 0)
@@ -109,7 +112,8 @@ def _serve(connection: socket.socket) -> None:
 
 def _call_and_encode(function: Callable[..., Any], arguments: Sequence[Any]) -> bytes:
     try:
-        # JSON is used because it preserves the order of parameters, which the usual encoding of records does not.
+        # JSON preserves the order of the parameters in a document. The MessagePack encoding that raftchaos normally
+        # uses does not.
         response = STATUS_OK + msgspec.json.encode(function(*arguments))
     except RaftchaosError as error:
         response = STATUS_INVALID + msgspec.json.encode(error.problem())

@@ -1,9 +1,10 @@
 """Creates all components of a peer, connects them, and starts and stops them in the right order.
 
-The *reaper* is the watchdog process that reverts all faults if the main process dies. The *analyst* is the child
-process that records metrics and detects anomalies.
+A *peer* is a running raftchaos server, and a *node* is the cluster's record of a peer. The *reaper* is the watchdog
+process that reverts all faults if the main process dies. The *analyst* is the child process that records metrics and
+detects anomalies.
 
-The *agent* decides which faults should be active on this node. It may keep them active only while the node holds a
+The *agent* decides which faults should be active on this peer. It may keep them active only while the peer holds a
 *lease*, a time-limited permission from the leader. The *data plane* groups the proxies, the fault executor and the
 reaper. *Toxics* are faults that were created through the toxiproxy-compatible API. A *load* is a stream of requests
 that raftchaos sends to a service, and a *halt* is an emergency stop.
@@ -96,11 +97,11 @@ class Peer:
         self.shutdown_monitor = ShutdownMonitor(directory, replica, machine)
         name = settings.name
         data_dir = settings.data_dir
-        # The nodes and the Raft configuration index at the last update of the members' addresses.
+        # The values that `_on_applied` saw when it last updated the Raft addresses of the other peers.
         self._last_nodes: object = {}
         self._last_configuration_index = 0
         self.counts = PeerCounters()
-        peer = PeerContext(
+        peer_context = PeerContext(
             name,
             self._identity.incarnation,
             self._identity.directory_id,
@@ -124,10 +125,11 @@ class Peer:
         self.proxies = data_plane.proxies
         self.monitoring = monitoring = Monitoring(
             settings,
-            peer,
+            peer_context,
             clock,
             self.counts,
             data_plane.proxy,
+            # The experiment steps whose faults could not be reverted yet.
             reverting=lambda: self.agent.reverting(),
             on_bucket=lambda bucket: self.registration.proxy_usage.on_bucket(bucket),
         )
@@ -139,23 +141,25 @@ class Peer:
             load=monitoring.load,
         )
         self.registration = Registration(
-            peer,
+            peer_context,
             describe=self._describe,
+            # Registration waits until the faults from before the last restart are reverted and reported.
             clean=lambda: self.executor.has_reverted_leftovers and self.agent.previous_runs_reported,
         )
         self.lease_renewer = LeaseRenewer(
-            peer, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
+            peer_context, health=lambda: self.readiness.degraded_reasons(), reverting=lambda: self.agent.reverting()
         )
-        self.halts = LocalHalts(data_dir, peer)
-        self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
-        self.leader = Leader(peer)
-        self.search_coordinator = SearchCoordinator(peer, acting=lambda: self.leader.acting)
-        self.trial_relay = TrialRelay(peer, data_plane.proxy)
-        self.membership = MembershipManager(peer)
-        self.capability_checker = CapabilityChecker(peer, self.executor)
+        self.halts = LocalHalts(data_dir, peer_context)
+        self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
+        self.leader = Leader(peer_context)
+        # `leader.acting` is true while this peer is the leader and has applied all entries of earlier terms.
+        self.search_coordinator = SearchCoordinator(peer_context, acting=lambda: self.leader.acting)
+        self.trial_relay = TrialRelay(peer_context, data_plane.proxy)
+        self.membership = MembershipManager(peer_context)
+        self.capability_checker = CapabilityChecker(peer_context, self.executor)
         self.readiness = ReadinessMonitor(
             data_dir,
-            peer,
+            peer_context,
             replica=replica,
             agent=self.agent,
             registration=self.registration,
@@ -165,7 +169,7 @@ class Peer:
         )
         self.reporting = Reporting(
             settings,
-            peer,
+            peer_context,
             cluster=replica.config.cluster_id,
             leader=self.leader,
             clock=clock,
@@ -175,7 +179,7 @@ class Peer:
         self.drift_checker = DriftChecker(self.executor, self.lease_renewer.has_lease)
         self.feed = EventFeed(machine.events)
         self._api_backend = PeerBackend(
-            peer=peer,
+            peer=peer_context,
             replica=replica,
             agent=self.agent,
             halts=self.halts,
@@ -196,10 +200,12 @@ class Peer:
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
         )
-        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer)
-        self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods)
+        self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
+        self.scheduler = Scheduler(
+            peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
+        )
         self.pod_replacements = PodReplacementFinder(
-            peer, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
+            peer_context, acting=lambda: self.leader.acting, resolve_pods=self._api_backend.resolve_pods
         )
         self.metrics = MetricsExporter(self._api_backend, clock, self.counts)
         self.api = ApiServer(self._api_backend, clock)
@@ -225,6 +231,7 @@ class Peer:
         self.halts.on_change(data_plane.toxics.wake)
 
     def _describe(self) -> RegisterNode:
+        """Return the command that registers this peer with its current properties."""
         settings = self._settings
         return RegisterNode(
             name=settings.name,
@@ -245,6 +252,7 @@ class Peer:
         return tuple(sorted({address for node in nodes for address in (node.raft_address, node.api_address)}))
 
     def _on_applied(self) -> None:
+        """Log internal errors of the state machine, and pass changed peer addresses to the Raft replica."""
         while self.machine.internal_errors:
             LOGGER.error("a bug in raftchaos: %s", self.machine.internal_errors.popleft())
         nodes = self.machine.state.nodes
@@ -254,6 +262,7 @@ class Peer:
         self._last_nodes = nodes
         self._last_configuration_index = configuration_index
         for name, node in nodes.items():
+            # The incarnation increases with each start of a peer, and is 0 until the peer first registers.
             if node.incarnation and name != self._settings.name:
                 self.replica.set_address(name, node.raft_address)
 
@@ -276,7 +285,7 @@ class Peer:
         await self.api.start(host, port, access_policy, tls)
         try:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
-        # Any local user can cause this by occupying the path in /tmp, so it is not fatal.
+        # Any local user can cause this error by occupying the socket's path in /tmp, so the error is not fatal.
         except HostEnvironmentError as error:
             LOGGER.warning(
                 "cannot create the local Unix socket, so local commands need a token: %s; %s", error, error.hint
@@ -344,7 +353,7 @@ class Peer:
         await self.data_plane.reaper.stop()
 
     async def close(self, *, with_proxies: bool) -> None:
-        """Close all components in the reverse order of their start.
+        """Close all components, in the reverse of the order in which they were started.
 
         Args:
             with_proxies: Whether to stop the proxy process too. If false, that process keeps relaying until the

@@ -1,10 +1,11 @@
-"""The entry point of the child process that runs probes or sends loads. Only a peer starts it.
+"""The entry point of the child process that runs probes or sends loads. Only raftchaos's main process starts it.
 
-A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate. The process handles
-untrusted input, so it first enters a sandbox (`raftchaos.subprocesses.sandbox`). Before that, it forks helpers for the
-operations that the sandbox forbids. The privileged helper has the rights of the peer's user, and the unprivileged
-helper has the rights that every user has. All of these processes exit when the main process closes its end of the
-socket or dies.
+A *probe* is a repeated check of a service, and a *load* is a stream of requests at a constant rate. The child process
+handles untrusted input, so it runs in a sandbox (`raftchaos.subprocesses.sandbox`).
+
+Before entering the sandbox, the child process forks helpers for the operations that the sandbox forbids. The privileged
+helper has the rights of the OS user that runs raftchaos. The unprivileged helper has only the rights that every user
+has. The child process and its helpers exit when the main process dies or closes its socket to the child.
 """
 
 from __future__ import annotations
@@ -67,12 +68,13 @@ def _enter_sandbox(
     """Fork the helpers and sandbox this process.
 
     Returns:
-        The socket that now leads to the main process, and the probes' access to the helpers.
+        The socket to use from now on for messages to and from the main process, and the object through which probes and
+        loads call the helpers.
     """
     _preload_lazy_resources()
     privileged_channel = None
     if process_name == "probes":  # Loads need no privileges.
-        # The privileged helper relays the messages of the main process, so that it learns which probes exist.
+        # The main process's messages pass through the privileged helper, so that the helper knows which probes exist.
         sandbox_end, helper_end = socket.socketpair()
         inherited_fds = main_socket.fileno(), helper_end.fileno()
         privileged_channel = sandbox.fork_helper(
@@ -81,18 +83,20 @@ def _enter_sandbox(
         main_socket.close()
         helper_end.close()
         main_socket = sandbox_end
-    missing_layers = sandbox.drop_privileges()
+    problem_by_layer = sandbox.drop_privileges()
     log_read_fd, log_write_fd = os.pipe()
     unprivileged_channel = sandbox.fork_helper(
         partial(run_unprivileged_helper, log_read_fd, policy=policy), [log_read_fd]
     )
-    # The inherited stderr may be a terminal, from which the sandbox could read.
+    # Replace stderr with a pipe to the unprivileged helper. The inherited stderr may be a terminal, and the sandboxed
+    # process could then read the user's input from it.
     os.dup2(log_write_fd, _STDERR_FD)
     channels = (main_socket, unprivileged_channel, privileged_channel)
     sandbox.close_fds_except([channel.fileno() for channel in channels if channel is not None])
     logs.set_up_child(process_name)
-    missing_layers |= sandbox.seal()
-    for layer, reason in missing_layers.items():
+    problem_by_layer |= sandbox.seal()
+    for layer, reason in problem_by_layer.items():
+        # The reason is empty for a sandbox layer that is active.
         if reason:
             log.debug("a sandbox layer is unavailable (%s): %s", layer, reason)
     privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
@@ -106,7 +110,8 @@ def _preload_lazy_resources() -> None:
     time.localtime()
     ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     find_all('$[?search(@, "\\\\d")]', ["1"])
-    gc.freeze()  # The forked helpers share this memory.
+    # Keep the garbage collector from touching these objects, so that the forked helpers can share their memory.
+    gc.freeze()
 
 
 async def _serve(main_socket: socket.socket, access: SandboxedAccess, sends_loads: bool) -> None:

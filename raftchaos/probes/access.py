@@ -1,10 +1,10 @@
 """The two implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
 
 A *prober* runs one *probe*, a repeated check of a service. A *load* is a stream of requests at a constant rate. A
-*privileged operation*, such as reading a secret, needs the rights of the peer's user.
+*privileged operation*, such as reading a secret, needs the rights of the OS user that runs raftchaos.
 
-`DirectAccess` uses the rights of the current process, as a command-line tool does. `SandboxedAccess` delegates to the
-helper processes of the sandbox.
+`DirectAccess` performs each operation in the current process, with that process's rights. `SandboxedAccess` is for a
+sandboxed process, and delegates each operation to a helper process outside the sandbox.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ class SandboxedAccess:
         return BrokeredWorker(description, self._unprivileged_broker)
 
     async def run_privileged(self, key: str) -> Any:
-        """Ask the privileged helper to perform the operation of a probe."""
-        assert self._privileged_broker is not None  # Only the load process has no such helper, and loads need none.
+        """Ask the privileged helper to perform the privileged operation of the probe with this key."""
+        # Only the process that sends loads lacks a privileged helper, and loads never call this method.
+        assert self._privileged_broker is not None
         return await self._privileged_broker.call("run_privileged", key)

@@ -40,16 +40,16 @@ class ProbeUnavailableError(Exception):
 
 
 class ProbePolicy(NamedTuple):
-    """The limits that the administrator of this peer has set for probes."""
+    """The limits that the administrator of this raftchaos server has set for probes."""
 
     plugin_dir: Path | None = None
     """The directory of the commands that probes may run."""
     allow_link_local: bool = False
-    """Whether probes may reach link-local addresses, which include the metadata services of clouds."""
+    """Whether probes may reach link-local addresses, such as those of cloud providers' metadata services."""
     secret_dir: Path | None = None
     """The directory of the secrets that requests may carry. It has a subdirectory for each host."""
     blocked_ports: frozenset[int] = frozenset()
-    """The ports of this machine that probes must not connect to, because they belong to the peer itself."""
+    """The ports of this machine that probes must not connect to, because raftchaos itself listens on them."""
 
 
 class ProbeAccess(Protocol):
@@ -63,13 +63,14 @@ class ProbeAccess(Protocol):
         """Return a worker that runs the blocking functions of `raftchaos.probes.unprivileged_ops`.
 
         Args:
-            description: Names the worker's calls in error messages.
+            description: The phrase that error messages use to refer to a call of this worker.
         """
         ...
 
     async def run_privileged(self, key: str) -> Any:
         """Perform the privileged operation of the probe with this key, and return its result.
 
+        A privileged operation, such as reading a secret, needs the rights of the OS user that runs raftchaos.
         `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or
         OSError.
         """
@@ -80,7 +81,11 @@ class Prober(ABC):
     """Runs one probe repeatedly, one check at a time. Each probe type has a subclass."""
 
     key = ""
-    """The probe's cluster-wide ID. A command that runs as an experiment's hook can use it to detect a repeated call."""
+    """The probe's cluster-wide ID.
+
+    If the probe runs a command, the command receives this ID. A command that an experiment triggers as an action (a
+    *hook*) can use the ID to detect that it was called twice.
+    """
     timeout: asyncio.Timeout | None = None
     """The timeout of the current check."""
     measured_value: float | None = None
@@ -93,7 +98,8 @@ class Prober(ABC):
     def pending_operation(self) -> PendingOperation | None:
         """Return the preparatory operation that the probe is waiting for, such as a DNS lookup.
 
-        None means that the probe is waiting for the service, so that a timeout is the service's fault.
+        None means that the probe is waiting for the service itself. In that case, a timeout is attributed to the
+        service.
         """
         return None
 
@@ -108,8 +114,8 @@ class _CpuLimitInterrupt(BaseException):
 def call_with_cpu_limit(function: Callable[..., T], *arguments: object) -> T:
     """Call a function, and interrupt it after `limits.PROBE_CHECK_CPU_SECONDS` seconds of CPU time.
 
-    A JSONPath query can take very long on an untrusted response. The limit uses a signal, so it works only in the main
-    thread.
+    The limit is needed because a JSONPath query can take very long on an untrusted response. It is implemented with a
+    signal, so it works only in the main thread.
 
     Raises:
         ProbeUnavailableError: The function ran out of time, or a pattern was too expensive to match.

@@ -1,6 +1,6 @@
-"""The remote procedure calls by which the sandboxed probe process uses its helper processes.
+"""The remote procedure calls through which the sandboxed probe process uses its helper processes.
 
-The probe process checks the health of services. The helpers perform the operations that its sandbox forbids
+The probe process checks the health of services. The helpers perform the operations that the sandbox forbids
 (`raftchaos.probes.unprivileged_ops` and `raftchaos.probes.privileged_ops`). A request is one message with a function's
 name and arguments. Each request carries its own reply socket, so that no request waits for another. Closing the reply
 socket cancels the request.
@@ -88,13 +88,16 @@ class Broker:
             try:
                 socket.send_fds(self._channel, [pack((function_name, arguments))], [helper_end.fileno()])
             except ConnectionError:
-                # The helper has died. The main process restarts this process together with its helpers.
+                # The helper has died. Exit, so that the main process restarts this process and its helpers.
                 os._exit(1)
         return reply_socket
 
 
 class PendingSocket(ConnectingSocket):
-    """A placeholder for a socket that the helper connects. It wraps the reply socket until the real one arrives."""
+    """A placeholder for a connection that the helper is opening.
+
+    This object wraps the reply socket until the helper sends the connection's socket.
+    """
 
     async def receive_socket(self) -> None:
         """Wait for the helper's socket and take over its descriptor. Raises OSError if the helper sent none."""
@@ -130,7 +133,10 @@ class BrokeredWorker(DedicatedThread):
         self._broker = broker
 
     async def run(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        """Call the helper's function of the same name. As in a thread, a call that hangs cannot be canceled."""
+        """Call the helper's function that has the same name as `function`, and return its result.
+
+        Canceling the caller does not stop the call in the helper. This matches the behavior of `DedicatedThread`.
+        """
         self.mark_busy()
         call = self._broker.call(function.__name__, *arguments)
         call.add_done_callback(self._on_call_done)
@@ -199,6 +205,7 @@ async def _reply_when_done(reply_socket: socket.socket, call: Coroutine[Any, Any
         loop.remove_reader(reply_socket)
         task.cancel()
 
+    # The caller never writes to the reply socket, so it becomes readable only when the caller closes it.
     loop.add_reader(reply_socket, cancel)
     with reply_socket, contextlib.suppress(ConnectionError):
         try:

@@ -1,8 +1,9 @@
 """The main functions of the two helper processes that serve the sandboxed probe process.
 
-The probe process runs *probes*, which are repeated checks of a service. The unprivileged helper opens only what every
-user of the machine may open. The privileged helper has the rights of the peer's user. Both exit when the sandboxed
-process does.
+The probe process runs *probes*, which are repeated checks of a service. The unprivileged helper opens only the files
+and connections that every user of the machine may open. The privileged helper has the rights of the OS user that runs
+raftchaos. Both helpers exit when the probe process does. The *main process* is the parent of the probe process, and
+tells it which probes to run.
 """
 
 from __future__ import annotations
@@ -28,11 +29,12 @@ from raftchaos.records.frames import frame_receiver
 from raftchaos.threads import DedicatedThread
 
 _READ_BYTES: Final = 65_536
-_LOG_DRAIN_SECONDS: Final = 1.0  # The helper waits this long for the last log lines of the sandboxed process.
+# Before exiting, the helper waits this long for the probe process's last log lines.
+_LOG_DRAIN_SECONDS: Final = 1.0
 
 
 def run_unprivileged_helper(log_fd: int, channel: socket.socket, *, policy: ProbePolicy) -> None:
-    """Serve requests for connections, DNS lookups and public files, and copy the sandbox's log to stderr."""
+    """Serve requests for connections, DNS lookups and public files, and copy the probe process's log to stderr."""
     logs.set_up_child("probes")
     log_thread = threading.Thread(target=_forward_log, args=(log_fd,), daemon=True)
     log_thread.start()
@@ -51,7 +53,12 @@ def run_privileged_helper(
 ) -> None:
     """Serve requests for privileged operations, but only for the probes that the main process has assigned.
 
-    To learn which probes those are, this helper relays all messages between the main process and the sandbox.
+    To learn which probes are assigned, this helper relays all messages between the main process and the probe process.
+
+    Args:
+        main_socket: The socket for relayed messages to and from the main process.
+        sandbox_socket: The socket for relayed messages to and from the probe process.
+        channel: The socket on which the probe process's requests arrive.
     """
     logs.set_up_child("probes")
     asyncio.run(_serve_privileged(main_socket, sandbox_socket, channel, policy))

@@ -70,16 +70,16 @@ def check_latency(limit_ms: float | None, elapsed_ms: float) -> SlowResponse | N
 
 
 def check_response(expected: HttpExpected, response: HttpResponse) -> ProbeFailure | None:
-    """Check the status, headers and body of a response, and return the first failure.
+    """Check the status, headers and body of a response, and return the first failure, or None if all checks pass.
 
     Raises:
         ProbeUnavailableError: The body was truncated, so the check has no definite result.
     """
-    statuses = tuple(str(status) for status in expected.status or ["2xx"])
-    if str(response.status) not in statuses and f"{response.status // 100}xx" not in statuses:
+    expected_statuses = tuple(str(status) for status in expected.status or ["2xx"])
+    if str(response.status) not in expected_statuses and f"{response.status // 100}xx" not in expected_statuses:
         # A redirect is reported, not followed: it might loop, or lead to another service.
         location = response.headers.get("Location")
-        return UnexpectedStatus(response.status, statuses, None if location is None else excerpt(location))
+        return UnexpectedStatus(response.status, expected_statuses, None if location is None else excerpt(location))
     for name, globs in (expected.headers or {}).items():
         values = response.headers.getall(name, [])
         if not any(Glob(glob).matches(value) for glob in globs for value in values):

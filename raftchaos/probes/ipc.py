@@ -1,10 +1,11 @@
 """The messages and the channel between the main process and its child processes for probes and loads.
 
-A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate, and its *write audit*
-checks that confirmed writes can be read back.
+A *probe* is a repeated check of a service. A *load* is a stream of requests at a constant rate. A load may have a
+*write audit*, which checks that the writes confirmed by the service can be read back.
 
-The two sides exchange framed records over a socket. The main process sends assignments, each of which replaces the
-previous one. A child process sends results, and at least one message per second as a heartbeat.
+The two sides exchange framed records over a socket. The main process sends *assignments*, which list the probes or
+loads to run. Each assignment replaces the previous one. A child process sends results, and sends at least one message
+per second as a heartbeat.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 CheckOutcome = Literal["ok", "bad", "unknown"]
-"""The probe passed, the probe failed, or the probe could not determine the state of the service."""
+"""The outcome of a check: "ok" if it passed, "bad" if it failed, "unknown" if it says nothing about the service."""
 
 _READ_BYTES: Final = 65_536
 _TICK_MARGIN_SECONDS: Final = 0.001
@@ -57,7 +58,8 @@ class MainProcessChannel:
         """Pass incoming messages to `on_message` until the main process disconnects.
 
         Args:
-            make_report: Is called at the end of each second. Its result is sent even if empty, as a heartbeat.
+            make_report: Called at the end of each second to create a report for the main process. The report is sent
+                even if it is empty, because it also serves as a heartbeat.
         """
         on_data = frame_receiver(message_type, on_message, limits.MAX_PROBES_MESSAGE_BYTES)
         heartbeat = asyncio.create_task(self._send_every_second(make_report))
@@ -83,7 +85,7 @@ class ProbeResult(Record, frozen=True):
     key: str
     """The key under which the probe was assigned."""
     failure: ProbeFailure | None
-    """None if the probe passed."""
+    """The reason why the check did not pass, or None if it passed."""
     took_ms: Finite
     measured_value: Finite | None = None
     """The number that the probe measured, if any."""
@@ -113,9 +115,12 @@ class LoadAssignment(Record, frozen=True):
 
     loads: Mapping[str, ResolvedLoad]
     lease_end: Finite
-    """The time, in seconds since boot, at which the leader's permission to send (the lease) ends."""
+    """The time at which the lease expires, in seconds since boot.
+
+    The *lease* is the cluster leader's time-limited permission for this machine to send loads.
+    """
     audits: Mapping[str, WriteAuditRequest] = {}
-    """The write audits, by load key. These include the audits of paused loads."""
+    """The write audits, by load key. A paused load is absent from `loads`, but its audit is still listed here."""
 
 
 class LoadReport(Record, frozen=True):
@@ -124,4 +129,4 @@ class LoadReport(Record, frozen=True):
     buckets: tuple[tuple[str, bytes], ...] = ()
     """The key of each load, and the encoded statistics of its requests in the last second."""
     audit_reports: tuple[tuple[str, WriteAuditStatus], ...] = ()
-    """The key and the new report of each write audit whose state has changed."""
+    """The load key and the new status of each write audit whose status has changed."""

@@ -9,7 +9,10 @@ from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
 
 
 class KubernetesProber(Prober):
-    """The prober for `kubernetes` probes. A privileged helper lists the pods for it."""
+    """The prober for `kubernetes` probes.
+
+    It runs in a sandbox, so it asks a privileged helper process to list the pods.
+    """
 
     def __init__(self, _: KubernetesParameters, expect: KubernetesExpected, access: ProbeAccess) -> None:
         self._expect = expect
@@ -25,11 +28,17 @@ class KubernetesProber(Prober):
             raise ProbeUnavailableError(HelperFailed(str(error))) from None
 
     def pending_operation(self) -> PendingOperation:
-        """Return "kubernetes", so that a timeout is attributed to the API server and not to the pods."""
+        """Return "kubernetes" to indicate that a check only ever waits for the API server.
+
+        A timeout is therefore attributed to the API server and not to the pods.
+        """
         return "kubernetes"
 
     def check_pods(self, pods: list[Json]) -> CountOutOfRange | None:
-        """Check the numbers of ready pods, of unready pods, and of restarts since the first call."""
+        """Check the number of ready pods, the number of unready pods, and the number of restarts.
+
+        Restarts are counted from the first call of this method.
+        """
         expect = self._expect
         restarts_by_pod = {pod["metadata"]["uid"]: _restart_count(pod) for pod in pods}
         if self._initial_restarts is None:
@@ -53,7 +62,10 @@ def _is_ready(pod: Json) -> bool:
 
 
 def _is_finished(pod: Json) -> bool:
-    """Return whether a pod has completed or is being deleted. Another pod may replace it."""
+    """Return whether a pod has completed or is being deleted.
+
+    Such a pod does not count as unready, because another pod may replace it.
+    """
     return pod["status"].get("phase") == "Succeeded" or "deletionTimestamp" in pod["metadata"]
 
 

@@ -34,7 +34,10 @@ from raftchaos.probes.service_client import ServiceClient, connect_failure, requ
 from raftchaos.threads import shielded
 
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
-"""A request that is delayed by more than this is skipped, because its latency would mostly measure this machine."""
+"""The longest delay with which a request is still sent.
+
+A request that is further behind schedule is skipped, because its latency would mostly reflect this machine's delay.
+"""
 _DNS_CACHE_SECONDS: Final = 1
 _MIN_ERROR_STATUS: Final = 400
 
@@ -79,10 +82,11 @@ class LoadGenerator:
         """Create a generator, which sends nothing until `run` is called.
 
         Args:
-            on_result: Is called once for each request, when it has ended.
-            has_lease: Returns whether this node has the leader's permission to send. No request is sent without it.
-            write: A function to call instead of sending each request, for a load whose writes are verified later. The
-                function applies the timeout itself, and returns the HTTP status and the failure.
+            on_result: Called once for each request, when the request has ended.
+            has_lease: Returns whether this machine holds a lease, the cluster leader's time-limited permission to send
+                loads. No request is sent without a lease.
+            write: A function that performs one write in place of each request, for a load whose writes are verified
+                later. The function enforces its own timeout. It returns the HTTP status, and the failure or None.
         """
         self._load = load
         self._on_result = on_result
@@ -94,7 +98,10 @@ class LoadGenerator:
         self._open_requests: dict[int, float] = {}  # The scheduled times, by request number.
         self._setup_failure: ProbeFailure | None = None  # If this is set, no request can be sent.
         self.unsent_counts: Counter[ProbeFailure] = Counter()
-        """The number of requests that this machine did not send, by reason. They say nothing about the service."""
+        """The number of requests that this machine did not send, by reason.
+
+        These requests do not count as failures of the service.
+        """
 
     async def run(self, stop: asyncio.Event) -> None:
         """Send requests until `stop` is set, and then wait until every open request has ended."""
@@ -104,8 +111,8 @@ class LoadGenerator:
                 tls = await self._client.tls_context(self._load)
         except ProbeUnavailableError as error:
             self._setup_failure = error.failure
-        new_session = self._client.create_session(tls, limit=0, ttl_dns_cache=_DNS_CACHE_SECONDS)
-        async with new_session as session, asyncio.TaskGroup() as group:
+        http_session = self._client.create_session(tls, limit=0, ttl_dns_cache=_DNS_CACHE_SECONDS)
+        async with http_session as session, asyncio.TaskGroup() as group:
             scheduler = group.create_task(self._schedule_requests(session, group))
             await stop.wait()
             scheduler.cancel()
@@ -180,7 +187,11 @@ class LoadGenerator:
             return response.status
 
     async def _check_tcp(self, deadline: asyncio.Timeout) -> float:
-        """Connect to the service, and return the seconds for which the connection was then held open."""
+        """Connect to the service, and return how many seconds the connection was then held open.
+
+        The connection is held open briefly to detect a proxy that accepts connections and immediately closes them. That
+        time is not part of the service's latency.
+        """
         now = asyncio.get_running_loop().time()
         if self._cached_lookup is None or now - self._cached_lookup.started_at > _DNS_CACHE_SECONDS:
             host, port = parse_address(self._load.address or "")

@@ -1,9 +1,9 @@
 """The main loop of the load process: runs the assigned loads and reports their statistics every second.
 
-A load sends requests to a service at a constant rate. It may have a write audit, which verifies after the faults that
-the confirmed writes can be read back. Loads are sent only while the node holds a *lease*, a time-limited permission
-from the leader. An *assignment* from the main process lists all loads to send; a load that is no longer listed is
-*withdrawn*.
+A *load* sends requests to a service at a constant rate. It may have a *write audit*: after an experiment's faults have
+ended, the audit verifies that the writes confirmed by the service can be read back. Loads are sent only while this
+machine holds a *lease*, a time-limited permission from the cluster's leader. An *assignment* from the main process
+lists all loads and audits to run; a load or audit that is no longer listed is *withdrawn*.
 """
 
 from __future__ import annotations
@@ -92,12 +92,12 @@ class LoadRunner:
         """The assigned loads, and the withdrawn loads that still have open requests."""
         self._audits: dict[str, tuple[WriteAuditRecorder, asyncio.Task[None]]] = {}
         self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
-        """The tasks of withdrawn audits, by load key. Each is canceled after the last request of its load."""
+        """The load key and asyncio task of each withdrawn audit. A task is canceled once its load has finished."""
 
     def assign(self, message: LoadAssignment) -> None:
         """Start and stop loads and write audits to match an assignment from the main process."""
         self._lease_end = message.lease_end
-        # A load that needs a write audit (its `ledger` parameter) does not start before that audit has been assigned.
+        # A load whose `ledger` parameter is set needs a write audit, and does not start until that audit is assigned.
         loads = {
             key: load for key, load in message.loads.items() if load.parameters.ledger is None or key in message.audits
         }
@@ -117,12 +117,12 @@ class LoadRunner:
         for key in self._audits.keys() - assignments.keys():
             _, task = self._audits.pop(key)
             self._withdrawn_audits.append((key, task))
-        for key, assignment in assignments.items():
+        for key, audit_request in assignments.items():
             if key not in self._audits:
-                audit = WriteAuditRecorder(assignment, self._access, self._has_lease)
+                audit = WriteAuditRecorder(audit_request, self._access, self._has_lease)
                 self._audits[key] = audit, asyncio.create_task(audit.run())
             audit, _ = self._audits[key]
-            audit.update(assignment)
+            audit.update(audit_request)
 
     def collect_report(self) -> LoadReport:
         """Return the report for the second that has just ended, and remove the loads that have finished."""

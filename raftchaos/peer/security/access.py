@@ -2,6 +2,9 @@
 
 A CA is a certificate authority. A *voter* is a peer that takes part in elections; only voters hold the key of the
 cluster's CA.
+
+In a join request (`JoinBody`), `directory` is the ID of the joining peer's data directory, `token` is the ID of its
+join token, and `request` is its certificate signing request, which may be empty.
 """
 
 from __future__ import annotations
@@ -29,14 +32,15 @@ from raftchaos.peer.security.identity import PeerIdentity
 
 @dataclass
 class AccessManager:
-    """The implementation of `AccessServices`. `identity` is None if the peer runs with `--insecure`."""
+    """Manages tokens and certificates on behalf of the API server. Implements the protocol `AccessServices`."""
 
     peer: PeerContext
     identity: PeerIdentity | None
+    """This peer's TLS credentials, or None if the peer runs with `--insecure`."""
 
     @property
     def certificate(self) -> bytes:
-        """This peer's TLS certificate, or empty without TLS."""
+        """This peer's TLS certificate, or empty bytes if the peer does not use TLS."""
         return self.identity.contexts.leaf if self.identity is not None else b""
 
     async def create_token(self, name: str, role: str, seconds: float) -> IssuedToken:
@@ -51,8 +55,8 @@ class AccessManager:
         identity = self._require_identity()
         authority = self.signing_authority()
         token = new_api_token()
-        # The certificate is recorded as a token, so that it can be listed and revoked. That token's secret is never
-        # used.
+        # The certificate is recorded as a token, so that the certificate can be listed and revoked. The token's secret
+        # is never used.
         subject = Subject(identity.cluster, role, (name,), token.id)
         chain = authority.sign(request.encode(), subject, hosts=[], now=identity.now(), seconds=seconds).decode()
         await self.peer.write(CreateToken(token.id, name, role, token.digest, seconds))
@@ -90,14 +94,15 @@ class AccessManager:
         await self.peer.write(SpendJoinToken(body.token, body.name, body.directory))
 
     def validate_join(self, body: JoinBody) -> str | None:
-        """Validate a join request before anything is written for it.
+        """Validate a join request before the cluster records anything about the joining peer.
 
         Returns:
-            The hash of the joining peer's public key, or None if it requests no certificate.
+            The hash of the joining peer's public key, or None if that peer requests no certificate.
 
         Raises:
-            Refused: If the peer was removed, its TLS mode differs from the cluster's, or this peer cannot sign.
-            UsageError: If a host name cannot appear in a certificate.
+            Refused: If the joining peer was removed earlier, if its TLS mode differs from the cluster's, or if the
+                local peer cannot sign certificates.
+            UsageError: If a host name is not valid in a certificate.
         """
         if body.directory in self.peer.state.access.revoked_directories:
             raise Refused(
@@ -138,11 +143,13 @@ class AccessManager:
         authority = identity.signer(access.signer) if access.signer else identity.signer()
         if authority is None:
             voters = self.peer.log.status().quorum.voters
-            voter_addresses = [nodes[name].api_address for name in voters if name in nodes and name != identity.name]
+            other_voter_addresses = [
+                nodes[name].api_address for name in voters if name in nodes and name != identity.name
+            ]
             raise Refused(
                 f"{identity.name} does not have the CA's key (yet)",
-                hint=f"ask {' or '.join(voter_addresses) or 'a voter'}",
-                details={"ask": voter_addresses},
+                hint=f"ask {' or '.join(other_voter_addresses) or 'a voter'}",
+                details={"ask": other_voter_addresses},
             )
         return authority
 

@@ -1,9 +1,12 @@
 """Keeps a running peer's certificates valid, and rotates the cluster's certificate authority (CA).
 
-Every peer trusts the CAs in the replicated state, renews its certificate in time, and reports which CAs it trusts and
-which one issued its certificate. *Voters*, the peers that take part in elections, also fetch the CAs' private keys. The
-leader uses the reports to advance a rotation: the new CA starts signing once all nodes trust it, and the old CA is
-dropped once no node uses it.
+A *peer* is a member of the raftchaos cluster. Every peer trusts the CAs that the replicated state lists, and renews its
+own certificate before it expires. Each peer also reports which CAs it trusts and which CA issued its certificate.
+*Voters*, the peers that take part in elections, additionally fetch the CAs' private keys.
+
+The leader uses the reports to advance a rotation: the new CA starts signing once all peers trust it, and the old CA is
+dropped once all peers have a certificate from the new CA. In the replicated state, `access.signer` is the fingerprint
+of the CA that currently signs, and `access.identities` holds the reports by peer name.
 """
 
 from __future__ import annotations
@@ -46,7 +49,7 @@ class CaKeyResponse(PeerMessage, frozen=True):
 
 
 class CertificateRequest(PeerMessage, frozen=True):
-    """A member's request for a new certificate, with a signing request as PEM."""
+    """A peer's request for a new certificate. The field `request` holds a certificate signing request as PEM."""
 
     request: str
     hosts: Texts
@@ -58,13 +61,14 @@ class CertificateResponse(PeerMessage, frozen=True):
     chain: str
 
 
-@functools.lru_cache(maxsize=8)  # This is called every second.
+@functools.lru_cache(maxsize=8)  # The result is cached because this function is called every second.
 def _cluster_of(certificate: str) -> str | None:
+    """Return the ID of the cluster that a PEM certificate belongs to, or None if it names no cluster."""
     return cluster_of(load_certificates(certificate.encode())[0])
 
 
 class CertificateManager:
-    """The background task that maintains the certificates of a peer with TLS."""
+    """The background task that maintains the certificates of a peer that uses TLS."""
 
     def __init__(self, identity: PeerIdentity, peer: PeerContext) -> None:
         self._identity = identity
@@ -82,7 +86,7 @@ class CertificateManager:
         peer.log.on_applied(self._wake.set)
 
     async def run(self) -> None:
-        """Check the certificates after applied commands and at least once per second, until cancelled."""
+        """Check the certificates whenever Raft commands are applied, and at least once per second, until cancelled."""
         while True:
             self._wake.clear()
             try:
@@ -102,11 +106,13 @@ class CertificateManager:
         self._last_problem = problem
 
     async def _reconcile(self) -> None:
+        """Bring this peer's trusted CAs, CA keys and certificate up to date."""
         if self._identity.uses_external_ca:
             await asyncio.to_thread(self._identity.reload_if_changed)
             return
         if not self._peer.log.status().ready:
-            # The replicated state is still older than the files, so it must not overwrite them.
+            # This peer has not caught up with the Raft log, so its replicated state may be older than its certificate
+            # files and must not overwrite them.
             if self._identity.renewal_due():
                 await self._renew(self._identity.fingerprint)
             return
@@ -119,13 +125,14 @@ class CertificateManager:
             self._identity.set_trusted, trusted_cas
         ):
             LOGGER.info("this peer now trusts the CAs %s", ", ".join(fingerprint[:16] for fingerprint in trusted_cas))
-        if not self._stale_keys_removed:  # An earlier start may have left the key of a CA that was never trusted.
+        # Before a restart, this peer may have stored the key of a CA that the cluster never came to trust.
+        if not self._stale_keys_removed:
             self._identity.folder.prune_authority_keys(self._identity.folder.authorities())
             self._stale_keys_removed = True
-        missing_keys = self._fetch_keys(list(trusted_cas))
+        missing_key_fingerprints = self._fetch_keys(list(trusted_cas))
         if self._identity.renewal_due() or self._identity.fingerprint != access.signer:
             await self._renew(access.signer)
-        await self._report(missing_keys)
+        await self._report(missing_key_fingerprints)
         if self._peer.log.status().leader_ready and len(trusted_cas) > 1:
             await self._advance_rotation()
 
@@ -137,7 +144,7 @@ class CertificateManager:
         return any(_cluster_of(authority.certificate) == self._identity.cluster for authority in authorities.values())
 
     async def _publish_first_ca(self) -> None:
-        """Propose the CA that this peer created, once it leads."""
+        """If this peer is the leader, propose adding the CA that it created to the replicated state."""
         authority = self._identity.signer()
         if authority is not None and self._peer.log.status().leader_ready:
             certificate = certificate_to_pem(authority.certificate).decode()
@@ -146,16 +153,19 @@ class CertificateManager:
     # ---- CA keys, which only voters receive, and only over Raft connections
 
     def _fetch_keys(self, trusted_fingerprints: list[str]) -> list[str]:
-        """Request the CA keys that this voter lacks, and return their fingerprints. A non-voter deletes its keys."""
+        """Request the CA keys that this peer lacks, and return the fingerprints of those CAs.
+
+        A peer that is not a voter deletes its CA keys instead, and returns an empty list.
+        """
         if self._identity.name not in self._peer.log.status().quorum.voters:
             self._identity.folder.prune_authority_keys()
             return []
-        missing_keys = [
+        missing_key_fingerprints = [
             fingerprint for fingerprint in trusted_fingerprints if self._identity.signer(fingerprint) is None
         ]
-        for fingerprint in missing_keys:
+        for fingerprint in missing_key_fingerprints:
             self._broadcast(CaKeyRequest(fingerprint))
-        return missing_keys
+        return missing_key_fingerprints
 
     def _broadcast(self, message: PeerMessage) -> None:
         for name in self._peer.log.status().quorum.reachable:
@@ -188,6 +198,11 @@ class CertificateManager:
     # ---- This peer's certificate
 
     async def _renew(self, signer: str) -> None:
+        """Take the next step toward a new certificate from the CA whose fingerprint is `signer`.
+
+        If this peer has the CA's key, it signs the certificate itself. Otherwise it requests a certificate from the
+        other peers, and a later call installs the certificate that they send.
+        """
         authority = self._identity.signer(signer)
         if authority is not None:
             await asyncio.to_thread(self._identity.renew, authority)
@@ -201,7 +216,7 @@ class CertificateManager:
             self._broadcast(CertificateRequest(self._identity.certificate_request(), tuple(self._identity.hosts)))
 
     def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
-        """Sign a member's certificate. The member's identity comes from the connection, not from the request."""
+        """Sign a certificate for the sender. Its identity comes from the connection, not from the request."""
         node = self._peer.state.nodes.get(sender)
         authority = self._identity.signer(self._peer.state.access.signer)
         if node is None or authority is None or self._identity.uses_external_ca:
@@ -227,6 +242,11 @@ class CertificateManager:
         self._wake.set()
 
     async def _report(self, missing_keys: list[str]) -> None:
+        """Report which CAs this peer trusts and which CA issued its certificate, unless the last report is current.
+
+        Args:
+            missing_keys: The fingerprints of the CAs whose keys this voter has not received yet.
+        """
         state = self._peer.state
         name = self._identity.name
         last_report = state.access.identities.get(name)

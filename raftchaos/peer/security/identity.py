@@ -1,7 +1,8 @@
 """The TLS identity of a peer: its key, its certificate, and the certificate authorities (CAs) that it trusts.
 
-The founder of a cluster creates a CA and signs its own certificate, and other peers receive theirs when they join.
-Alternatively, the user supplies the certificates of an *external CA* with `--tls-cert`, `--tls-key` and `--tls-ca`.
+The peer that founds a cluster creates a CA and uses it to sign its own certificate. Other peers receive their
+certificates when they join. Alternatively, the user supplies certificates from an *external CA* with `--tls-cert`,
+`--tls-key` and `--tls-ca`.
 """
 
 from __future__ import annotations
@@ -41,13 +42,16 @@ _SECONDS_PER_DAY: Final = 86_400
 
 
 class PeerIdentity:
-    """The credentials of a peer that uses TLS. `contexts` exists only once the peer has a certificate."""
+    """The credentials of a peer that uses TLS.
+
+    The attributes `contexts`, `validity` and `fingerprint` exist only once the peer has loaded a certificate.
+    """
 
     contexts: PeerTlsContexts
     validity: Validity
     """The validity period of the peer's certificate."""
     fingerprint: str
-    """The fingerprint of the certificate's CA, by which a joining peer recognizes the cluster."""
+    """The fingerprint of the CA that issued the peer's certificate. Joining peers use it to recognize the cluster."""
 
     def __init__(
         self, settings: PeerSettings, directory: Path, directory_id: str, clock: Clock, token_text: str = ""
@@ -61,6 +65,7 @@ class PeerIdentity:
         self._clock = clock
         self.name = settings.name
         self.directory_id = directory_id
+        # The cluster's ID, or empty until it is known.
         self.cluster = ""
         self._token_text = token_text
         self.uses_external_ca = settings.tls_cert is not None
@@ -96,12 +101,15 @@ class PeerIdentity:
             authority = CertificateAuthority.create(cluster)
             self.folder.write_authority(authority)
             self._sign_own_certificate(authority)
-            # Written last, because it marks the folder as complete.
+            # The list of trusted CAs is written last, because its presence marks the keystore as complete.
             self.folder.write_authorities([authority.certificate])
         self.reload()
 
     def certificate_request(self) -> str:
-        """Return a certificate signing request as PEM. The peer's key never changes, so it identifies the peer."""
+        """Return a certificate signing request as PEM.
+
+        Every request contains the same public key: the peer's key never changes, so the key identifies the peer.
+        """
         return create_csr(self.folder.key(), self.name).decode()
 
     def accept_join(self, cluster: str, chain: str, authorities: str) -> None:
@@ -115,7 +123,7 @@ class PeerIdentity:
         self.reload()
 
     def resume(self, cluster: str) -> None:
-        """Load the credentials after a restart. A peer that holds the CA key renews its certificate if that is due.
+        """Load the credentials after a restart. A peer that holds the CA key renews its certificate if renewal is due.
 
         Raises:
             HostEnvironmentError: If the peer has no certificate, or if its certificate is from an external CA and is
@@ -176,13 +184,16 @@ class PeerIdentity:
         return [file.stat().st_mtime for file in files if file is not None]
 
     def reload_if_changed(self) -> None:
-        """Reload the external CA's files if they have changed. Raises `HostEnvironmentError` or `OSError`."""
+        """Reload the certificate, key and CA files that the user supplied, if any of them has changed.
+
+        Raises `HostEnvironmentError` or `OSError` on failure.
+        """
         if self._external_file_mtimes() != self._loaded_mtimes:
             self.reload()
             LOGGER.info("reloaded the changed certificates")
 
     def external_authorities(self) -> bytes:
-        """Return the external CAs as PEM, or empty if the cluster has its own CA."""
+        """Return the external CAs as PEM, or empty bytes if the cluster has its own CA."""
         return self._trusted_pem() if self.uses_external_ca else b""
 
     def _trusted_pem(self) -> bytes:
@@ -222,7 +233,12 @@ class PeerIdentity:
     def sign(
         self, authority: CertificateAuthority, request: str, name: str, directory: str, hosts: Sequence[str]
     ) -> str:
-        """Sign a peer's certificate request, and return the chain as PEM."""
+        """Sign a peer's certificate request, and return the chain as PEM.
+
+        Args:
+            name: The name of the requesting peer.
+            directory: The ID of the requesting peer's data directory.
+        """
         subject = Subject(self.cluster, PEER, (name,), directory)
         seconds = self._settings.certificate_seconds
         return authority.sign(request.encode(), subject, hosts=hosts, now=self.now(), seconds=seconds).decode()
@@ -257,7 +273,10 @@ class PeerIdentity:
         return True
 
     def reload(self) -> None:
-        """Reload the files for new connections. The TLS contexts are updated in place, because listeners hold them."""
+        """Reload the certificate files, so that new connections use them.
+
+        The TLS contexts are updated in place, because the listening servers keep references to them.
+        """
         if hasattr(self, "contexts"):
             self.contexts.replace(self._trusted_pem())
         else:
@@ -269,8 +288,8 @@ class PeerIdentity:
         """Return whether this peer's certificate should be renewed.
 
         The result is false for `MIN_RENEWAL_INTERVAL_SECONDS` after a certificate was received. A new certificate can
-        seem due for renewal only if the clocks of this peer and the signer differ by days, and then renewing again
-        would not help.
+        seem due for renewal only if this peer's clock differs by days from the signing peer's clock, and then renewing
+        again would not help.
         """
         return self._clock.boot() >= self._no_renewal_before and self.validity.is_renewal_due(self.now())
 

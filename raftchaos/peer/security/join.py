@@ -1,7 +1,8 @@
 """The client side of joining a cluster with a join token.
 
 The token contains the fingerprint of the cluster's certificate authority (CA), so the joining peer can authenticate the
-server. The joining peer proves over TLS that it holds the token, without ever sending the secret.
+server. The joining peer proves that it holds the token by signing its request with the token's secret. The secret
+itself is never sent.
 """
 
 from __future__ import annotations
@@ -48,9 +49,12 @@ def load_join_token(file: Path | None, text: str) -> JoinToken | None:
 
 
 def check_reachable(raft_address: str, members: Iterable[str]) -> None:
-    """Raise `Refused` if a joining peer's Raft address is on loopback while some of the `members` are remote.
+    """Raise `Refused` if a joining peer's Raft address is a loopback address while some members are remote.
 
     Such a peer could join, but would be cut off from all members except the one that it contacted.
+
+    Args:
+        members: The addresses of the cluster's members.
     """
     host, _ = parse_address(raft_address, what="the Raft address")
     remote_members = [
@@ -68,13 +72,15 @@ def check_reachable(raft_address: str, members: Iterable[str]) -> None:
 async def join_with_token(
     address: str, token: JoinToken, body: JoinBody, *, now: float, trusted: bytes = b""
 ) -> JoinAnswer:
-    """Send a join request and return the response. The request goes only to servers of the token's cluster.
+    """Send a join request and return the response. The request goes only to peers of the token's cluster.
 
-    If the contacted peer lacks the CA's key, its response lists the peers that have the key. These peers are then tried
-    in turn. An error response from the cluster is raised as the corresponding exception.
+    If the contacted peer lacks the CA's key, it refuses and lists the addresses of other peers to ask (in the error
+    detail "ask"). These peers are then tried in turn. An error response from the cluster is raised as the corresponding
+    exception.
 
     Args:
-        trusted: The joining peer's external CAs as PEM. If empty, the CA is fetched from the server.
+        trusted: The CA certificates given with `--tls-ca`, as PEM. If empty, the cluster's CA certificate is fetched
+            from the contacted peer.
 
     Raises:
         Refused: If the CA does not match the token, or the cluster refuses the join.
@@ -82,11 +88,11 @@ async def join_with_token(
     """
     host, port = parse_address(address, what="--join")
     if trusted:
-        authority = _find_token_authority(trusted, token)
+        ca_pem = _find_token_authority(trusted, token)
     else:
-        authority = await fetch_pinned_ca(host, port, token.fingerprint, now=now)
-    # The fingerprint identifies the cluster, so any of its peers is acceptable.
-    context = peer_context(authority)
+        ca_pem = await fetch_pinned_ca(host, port, token.fingerprint, now=now)
+    # The CA identifies the cluster, so any peer with a certificate from this CA is accepted as the server.
+    context = peer_context(ca_pem)
     try:
         return await _request_join(format_address(host, port), context, token, body, now)
     except Refused as error:
@@ -138,7 +144,7 @@ async def _request_join(
     try:
         if status < 400:
             return msgspec.json.decode(response, type=JoinAnswer)
-        problem = error_from_problem(response)
+        remote_error = error_from_problem(response)
     except ValueError:
         raise Unreachable(f"{address} sent an invalid response to the join request") from None
-    raise problem
+    raise remote_error
