@@ -1,16 +1,16 @@
 """The Kubernetes operator, which runs the experiments that are defined as custom resources.
 
-The operator is a client of the *cluster*, which here always means the raftchaos peers, not Kubernetes. It submits each
-ChaosOrchestration *resource* to the cluster as a *task* (one execution) or a *schedule* (recurring executions), and
-mirrors the progress into the resource's status. The operator keeps no state of its own. A finalizer keeps a resource
-from being deleted before its faults are reverted.
+The operator is a client of the *cluster*, which here always means the group of running raftchaos instances (*peers*),
+not Kubernetes. The operator submits each ChaosOrchestration *resource* to the cluster as a *task* (one execution) or a
+*schedule* (recurring executions), and mirrors the progress into the resource's status. The operator keeps no state of
+its own. A finalizer keeps a resource from being deleted before its faults are reverted.
 
 - `main` starts the components, and `controller` runs the reconciliation loop.
 - `reconcile` chooses the next action for a resource, and `schedules` handles the resources that have a schedule.
-- `informer` caches the resources, `api_client` talks to the API server, and `leader_election` picks the active
-  operator.
+- `informer` caches the resources, `api_client` talks to the Kubernetes API server, and `leader_election` picks the
+  active replica of the operator.
 - `admission` is the webhook that checks resources when they are applied. `server` serves the webhook along with health
-  checks and `metrics`, and `webhook_config` maintains the webhook's certificate and key.
+  checks and `metrics`, and `webhook_config` maintains the webhook's certificate and secret key.
 - `validation` parses resources, `policy` limits what they may do, and `authorization` checks their authors' rights.
 - `documents` converts resources to the documents that the cluster accepts.
 - `crds`, `schema` and `status` define the custom resources.

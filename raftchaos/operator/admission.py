@@ -39,8 +39,8 @@ _DEFERRED_CHECK_WARNING: Final = "the API server could not be queried, so the ex
 class AdmissionWebhook:
     """Answers AdmissionReview requests (admission.k8s.io/v1).
 
-    The operator repeats these checks before it starts an experiment, because resources are admitted unchecked while no
-    operator is running.
+    While no operator is running, Kubernetes admits resources without calling the webhook. The operator therefore
+    repeats the webhook's checks before it starts an experiment.
     """
 
     def __init__(
@@ -56,7 +56,7 @@ class AdmissionWebhook:
         """Return the response to an AdmissionReview.
 
         Args:
-            key: The webhook's key, with which the applied-by annotation is signed.
+            key: The secret in the webhook's URL path. It is also the key that signs the applied-by annotation.
 
         Raises:
             KeyError, ValueError, TypeError, AttributeError: The review is malformed.
@@ -90,7 +90,7 @@ class AdmissionWebhook:
             return _denial(error.message)
 
     async def _check_experiment(self, manifest: Json, name: str, user_info: Json, key: str) -> Json:
-        """Check a ChaosOrchestration, and patch in the policy's limits and the applied-by annotation."""
+        """Check a ChaosOrchestration. The response's patch adds the policy's limits and the applied-by annotation."""
         spec = self._policy.apply_limits(manifest["spec"])
         namespace = manifest["metadata"]["namespace"]
         username = user_info["username"]
@@ -117,7 +117,7 @@ class AdmissionWebhook:
 
 
 def _denial(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:
-    """Return a response that denies the request. Each validation problem becomes a cause of its Kubernetes Status."""
+    """Return a response that denies the request, with one entry in `status.details.causes` for each problem."""
     status: Json = {"code": _HTTP_UNPROCESSABLE, "message": message}
     if problems:
         causes = [
@@ -128,9 +128,10 @@ def _denial(message: str, problems: Sequence[Mapping[str, Any]] = ()) -> Json:
 
 
 def _response_if_unchanged(request: Mapping[str, Any]) -> Json | None:
-    """Return the response for a resource that is being deleted or whose spec is unchanged, or else None.
+    """Return a response that allows the request if it needs no checks. Otherwise return None.
 
-    If the spec is unchanged, the previous applied-by annotation is preserved.
+    No checks are needed if the resource is being deleted or its spec is unchanged. If the spec is unchanged but the
+    request alters the applied-by annotation, the response restores the previous annotation.
     """
     new_manifest = request.get("object")
     old_manifest = request.get("oldObject")
@@ -149,7 +150,7 @@ def _annotation_patch(manifest: Json, annotation: str) -> list[Json]:
     """Return a JSON Patch that sets the applied-by annotation."""
     if not manifest["metadata"].get("annotations"):
         return [{"op": "add", "path": "/metadata/annotations", "value": {APPLIED_BY_ANNOTATION: annotation}}]
-    escaped_name = APPLIED_BY_ANNOTATION.replace("/", "~1")  # As JSON Pointer (RFC 6901) requires.
+    escaped_name = APPLIED_BY_ANNOTATION.replace("/", "~1")  # JSON Pointer (RFC 6901) escapes "/" as "~1".
     return [{"op": "add", "path": f"/metadata/annotations/{escaped_name}", "value": annotation}]
 
 

@@ -22,7 +22,8 @@ from raftchaos.model.schema.names import NAME_RULE, is_name
 from raftchaos.model.spec.documents import API_VERSION
 
 _REQUEST_TIMEOUT_SECONDS: Final = 10.0
-_WATCH_SECONDS: Final = 30  # A connection that breaks silently is noticed after about this time.
+# The duration of one watch request. A connection that breaks silently is noticed after about this time.
+_WATCH_SECONDS: Final = 30
 _MAX_EVENT_BYTES: Final = 16 * 1024 * 1024
 _MAX_RESPONSE_BYTES: Final = 256 * 1024 * 1024  # This is enough to list tens of thousands of experiments.
 _MAX_CONCURRENT_REQUESTS: Final = 32
@@ -38,8 +39,8 @@ class ApiServerClient:
 
         Args:
             url: The URL of the API server.
-            account: The directory with the service account's credentials. It is not read for a plain HTTP URL, which
-                leads to `kubectl proxy` and needs no login.
+            account: The directory with the service account's credentials. The directory is not read if `url` uses plain
+                HTTP. Such a URL is assumed to point to `kubectl proxy`, which needs no credentials.
         """
         uses_tls = url.lower().startswith("https:")
         self._blocking_client = Kubernetes(
@@ -53,7 +54,7 @@ class ApiServerClient:
             raise HostEnvironmentError(
                 f"ca.crt in {self._blocking_client.account_dir} cannot be used: {error}"
             ) from error
-        # The loop's default executor would delay the shutdown.
+        # Use a separate thread pool, because asyncio waits for the threads of its default executor at shutdown.
         self._threads = ThreadPoolExecutor(_MAX_CONCURRENT_REQUESTS, "kubernetes")
         self._session = http_session(connector=aiohttp.TCPConnector(ssl=context or False))
         return self
@@ -63,7 +64,7 @@ class ApiServerClient:
         await self._session.close()
 
     async def list(self, kind: str, namespace: str = "") -> Json:
-        """List the raftchaos resources of a kind (given in the plural) in one namespace, or in all."""
+        """List the raftchaos resources of a kind, such as `chaosscenarios`. An empty `namespace` means all."""
         return await self.request("GET", _collection_path(kind, namespace))
 
     async def get(self, path: str) -> Json:
@@ -71,23 +72,23 @@ class ApiServerClient:
         return await self.request("GET", path)
 
     async def merge_patch(self, path: str, current_resource: Json, patch: Json, *, strategic: bool = False) -> Json:
-        """Apply a merge patch to a resource, provided that it is unchanged, and return the updated resource.
+        """Apply a merge patch to a resource and return the result. Fail if the resource has changed since it was read.
 
         Args:
             current_resource: The resource as it was last read.
-            strategic: Merge lists by the names of their elements instead of replacing them. Only built-in resource
-                types support this.
+            strategic: Merge lists by the names of their elements instead of replacing the whole list. Only built-in
+                resource types support this.
 
         Raises:
-            ApiServerFailed: The request failed. The status is 409 if the resource has changed since it was read.
+            ApiServerFailed: The request failed. The HTTP status is 409 if the resource has changed since it was read.
         """
-        version = {"resourceVersion": current_resource["metadata"]["resourceVersion"]}
-        body = {**patch, "metadata": {**patch.get("metadata", {}), **version}}
+        version_precondition = {"resourceVersion": current_resource["metadata"]["resourceVersion"]}
+        body = {**patch, "metadata": {**patch.get("metadata", {}), **version_precondition}}
         patch_type = "strategic-merge" if strategic else "merge"
         return await self.request("PATCH", path, body, f"application/{patch_type}-patch+json")
 
     async def patch_experiment(self, resource: Json, patch: Json, *, status: bool = False) -> Json:
-        """Apply `merge_patch` to a ChaosOrchestration, or to its status subresource."""
+        """Apply `merge_patch` to a ChaosOrchestration, or to its status subresource if `status` is true."""
         metadata = resource["metadata"]
         path = f"{_collection_path('chaosorchestrations', metadata['namespace'])}/{metadata['name']}"
         if status:
@@ -95,7 +96,7 @@ class ApiServerClient:
         return await self.merge_patch(path, resource, patch)
 
     async def create_event(self, resource: Json, reason: str, message: str, *, warning: bool, now: str) -> None:
-        """Create a Kubernetes Event for a ChaosOrchestration."""
+        """Create a Kubernetes Event for a ChaosOrchestration. `now` is an RFC 3339 timestamp."""
         metadata = resource["metadata"]
         reference = {key: metadata[key] for key in ("name", "namespace", "uid", "resourceVersion")}
         body = {
@@ -148,21 +149,21 @@ class ApiServerClient:
         self, method: str, path: str, body: Json | None = None, content_type: str = "application/json"
     ) -> Json:
         """Send one request and return the parsed response. Raises ApiServerFailed."""
-        response = asyncio.wrap_future(
+        response_future = asyncio.wrap_future(
             self._threads.submit(self._blocking_client.request, method, path, body, content_type)
         )
         try:
             async with asyncio.timeout(_REQUEST_TIMEOUT_SECONDS):
-                return await response
+                return await response_future
         except TimeoutError:
             raise self._blocking_client.connection_error(_TIMEOUT_MESSAGE) from None
 
 
 def _collection_path(kind: str, namespace: str) -> str:
-    """Return the API path of a kind of raftchaos resource.
+    """Return the API path that lists the raftchaos resources of a kind. An empty `namespace` means all namespaces.
 
     Raises:
-        ValueError: The namespace is not a valid name, so it could alter the path.
+        ValueError: The namespace is not a valid name. Such a value could inject other segments into the path.
     """
     if namespace and not is_name(namespace):
         raise ValueError(f"found the namespace {namespace[:60]!r}, expected {NAME_RULE}")

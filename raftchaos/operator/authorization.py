@@ -1,10 +1,11 @@
 """Authorization of experiments: records who applied a resource, and checks that user's rights in Kubernetes.
 
-The API server reveals the user only to the admission webhook, which records the user in the applied-by annotation. Any
-editor of the resource can write that annotation, so it is signed with an HMAC. The key is the secret part of the
-webhook's URL path. The operators generate the key, and only Kubernetes administrators can read it.
+The API server reveals the user only to the admission webhook. The webhook therefore records the user on the resource,
+in the *applied-by annotation*. Anyone who can edit the resource can also write that annotation, so the webhook signs it
+with an HMAC. The HMAC key is the secret part of the webhook's URL path. The raftchaos operator generates the key, and
+only Kubernetes administrators can read it.
 
-`ExperimentAuthorizer` asks the API server whether that user may affect the experiment's pods and nodes.
+`ExperimentAuthorizer` asks the API server whether the recorded user may affect the experiment's pods and nodes.
 
 A *scenario* is a reusable set of faults to which an experiment can refer. The *peers* are the raftchaos processes that
 run the experiment.
@@ -33,10 +34,11 @@ from raftchaos.records.record import Count, Record, from_plain, to_plain
 
 APPLIED_BY_ANNOTATION: Final = "raftchaos.io/applied-by"
 _MAX_CREATION_SKEW_MS: Final = 300_000
-"""The maximum difference between the time of a record and the creation time of its resource.
+"""The maximum difference between `AppliedByRecord.at_ms` and the creation time of the annotated resource.
 
-A new resource has no UID when the webhook sees it. Only the time then shows that a record was not copied from an
-earlier resource with the same name. Some tolerance is needed, because the two times come from different clocks.
+A new resource has no UID yet when the webhook sees it, so its record cannot contain one. In that case, only the
+timestamp shows that the record was not copied from an earlier resource with the same name. Some tolerance is needed,
+because the two times come from different clocks.
 """
 
 _UNKNOWN_USER_MESSAGE: Final = (
@@ -53,16 +55,17 @@ class AppliedByRecord(Record, frozen=True):
     namespaces: Annotated[tuple[str, ...], Meta(min_length=1)]
     """The namespaces that the experiment affects. An empty string stands for all namespaces."""
     scenarios_hash: str
-    """A hash of the scenarios that the steps name, because changing a scenario changes the experiment."""
+    """A hash of the scenarios that the experiment refers to. Changing one of them invalidates this record."""
     at_ms: Count
+    """The Unix time, in milliseconds, at which the webhook created this record."""
     resource_uid: str
     """The UID of the resource, or an empty string if it did not have one yet."""
 
 
 def parse_user_info(user_info: Mapping[str, Any]) -> Impersonation | None:
-    """Convert the `userInfo` of an admission request, or return None if the name is too long.
+    """Convert the `userInfo` of an admission request to an `Impersonation`. Return None if the username is too long.
 
-    Groups and extra values that exceed the limits are dropped, which can only reduce the user's rights.
+    Groups and `extra` values that exceed the size limits are dropped. Dropping them can only reduce the user's rights.
     """
     groups = [group for group in user_info.get("groups") or () if len(group) <= limits.MAX_CALLER_LENGTH]
     extra = {
@@ -90,7 +93,7 @@ def hash_scenarios(scenarios: Iterable[Json]) -> str:
 
 
 def encode_applied_by(record: AppliedByRecord, manifest: Json, key: str) -> str:
-    """Return the signed annotation that binds a record to a resource."""
+    """Return the value of a resource's applied-by annotation: the record as JSON, with its signature under `seal`."""
     fields = to_plain(record)
     return json.dumps({**fields, "seal": _sign(manifest, fields, key)}, sort_keys=True)
 
@@ -124,9 +127,9 @@ def _sign(manifest: Json, fields: Json, key: str) -> str:
 
 
 class ExperimentAuthorizer:
-    """Checks a user's rights when an experiment is applied, when it starts, and while it is scheduled.
+    """Checks a user's rights when an experiment is applied, when it starts, and repeatedly while it has a schedule.
 
-    The peers check again when they inject a fault, for the objects that it actually affects.
+    When the peers inject a fault, they check the user's rights again for the objects that the fault actually affects.
     """
 
     def __init__(
@@ -136,21 +139,24 @@ class ExperimentAuthorizer:
 
         Args:
             protected_namespaces: The namespaces whose pods must not be targeted.
-            get_key: Returns the key that signs applied-by annotations. Without it, users cannot be identified, and the
-                administrator who runs this operator is responsible for all experiments.
+            get_key: Returns the key that signs applied-by annotations. If `get_key` is None, users cannot be
+                identified, so their rights are not checked. The administrator who runs this operator is then
+                responsible for all experiments.
         """
         self._server = server
         self._protected_namespaces = tuple(sorted(protected_namespaces))
         self._get_key = get_key
 
     async def authorize_start(self, manifest: Json, experiment: Json, scenarios: Sequence[Json]) -> Impersonation:
-        """Check that a resource may start, and return the identity under which the peers must run it.
+        """Check that a resource's experiment may start, and return the identity under which the peers must run it.
 
-        In that identity, `spared` lists the protected namespaces, and `within` confines an unknown user to a namespace.
+        The identity's `spared` field lists the protected namespaces. If the user is unknown, its `within` field names
+        the only namespace that the experiment may affect.
 
         Args:
             manifest: The resource as the API server returned it.
-            experiment: The document that the peers will receive, together with `scenarios`.
+            experiment: The experiment document that the peers will receive.
+            scenarios: The scenarios that the experiment refers to.
 
         Raises:
             Refused: The user lacks a required right.
@@ -180,8 +186,8 @@ class ExperimentAuthorizer:
     ) -> None:
         """Raise Refused unless the user may affect all target namespaces. May raise ApiServerFailed.
 
-        An unknown user (None) may affect only the resource's own namespace. That much is safe, because Kubernetes has
-        allowed the user to create the resource there.
+        An unknown user (None) may affect only `own_namespace`, the namespace of the resource. Allowing this is safe,
+        because Kubernetes has already allowed the user to create the resource there.
         """
         if user is None:
             if set(target_namespaces) != {own_namespace}:

@@ -1,10 +1,11 @@
 """The operator's reconciliation loop, which repeatedly performs the next action that each resource needs.
 
 "The cluster" means the raftchaos peers, not Kubernetes. The cluster runs a ChaosOrchestration resource as a *task* (one
-execution) or a *schedule* (recurring executions).
+execution) or a *schedule* (recurring executions). A task must be submitted before the resource's *start deadline*,
+which is `START_DEADLINE_SECONDS` after the resource was created.
 
-If an action fails, the resource stays unchanged, so a later pass chooses the same action again. The loop keeps no state
-that it cannot rebuild from the resources, so the operator may be killed at any moment.
+If an action fails, the resource stays unchanged, so a later pass chooses the same action again. The loop can rebuild
+all its state from the resources, so it is safe to kill the operator at any moment.
 """
 
 from __future__ import annotations
@@ -81,9 +82,9 @@ log = logging.getLogger(__name__)
 
 
 class ExperimentController:
-    """Submits experiments from Kubernetes to the cluster, and mirrors their progress back into their status.
+    """Submits experiments from Kubernetes to the cluster, and copies their progress into each resource's status.
 
-    It acts only while `is_leader` returns true.
+    The controller acts only while `is_leader` returns true.
     """
 
     def __init__(
@@ -108,7 +109,10 @@ class ExperimentController:
         self._authorizer = authorizer or ExperimentAuthorizer(server, self._policy.protected_namespaces)
         self._schedules = ScheduleReconciler(server, client, self._policy, self._authorizer)
         self._deferred_until: dict[tuple[str, str], float] = {}
-        """The time until which each resource is skipped. The key is its version, so any change ends the delay."""
+        """The Unix time until which each resource is skipped.
+
+        The key is the resource's UID and resource version, so any change to the resource ends the delay.
+        """
         self._cluster_errors = DeduplicatingErrorLog()
         self._resource_errors = DeduplicatingErrorLog()
         self._outage_message = ""
@@ -116,7 +120,7 @@ class ExperimentController:
         self._concurrency_limit = asyncio.Semaphore(_MAX_CONCURRENT_RECONCILIATIONS)
 
     async def run(self) -> None:
-        """Reconcile the resources until this task is canceled."""
+        """Reconcile the resources until this coroutine is canceled."""
         while True:
             self._informer.changed.clear()
             if not self._is_leader() or await self._reconcile_all():
@@ -125,7 +129,11 @@ class ExperimentController:
                 await self._informer.changed.wait()
 
     async def _reconcile_all(self) -> bool:
-        """Perform the next action of every resource that is not deferred. Return whether any resource needs one."""
+        """Perform the next action of every resource that is not deferred.
+
+        Returns:
+            Whether any resource, deferred or not, needed an action.
+        """
         now = self._clock.wall()
         resources = self._informer.resources
         pending_actions = [
@@ -144,6 +152,7 @@ class ExperimentController:
         if any(action not in _OFFLINE_ACTIONS for _, action in due_actions):
             try:
                 tasks = await self._list_unfinished_tasks()
+                # An empty message clears the previous error.
                 self._cluster_errors.report("cluster", "")
             except RaftchaosError as error:
                 self._cluster_errors.report("cluster", str(error))
@@ -160,7 +169,7 @@ class ExperimentController:
         Raises:
             RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
         """
-        await self._client.status(strong=True)  # Raises if there is no quorum.
+        await self._client.status(strong=True)  # A strongly consistent read raises if there is no quorum.
         tasks: dict[str, TaskRow] = {}
         cursor = ""
         while True:
@@ -175,7 +184,10 @@ class ExperimentController:
     async def _reconcile(
         self, resource: ExperimentResource, action: ReconcileAction, tasks: Mapping[str, TaskRow] | None
     ) -> None:
-        """Perform one action, and defer the resource if it fails. `tasks` is None if the cluster is unavailable."""
+        """Perform one action. If it fails, defer the resource so that the action is retried later.
+
+        `tasks` holds the unfinished tasks by ID, or is None if the cluster is unavailable.
+        """
         async with self._concurrency_limit:
             started_at = self._clock.boot()
             try:
@@ -193,7 +205,7 @@ class ExperimentController:
                 self._resource_errors.report(resource.uid, "")
             except RaftchaosError as error:
                 if isinstance(error, ApiServerFailed) and error.status in (_HTTP_CONFLICT, _HTTP_NOT_FOUND):
-                    return  # The resource was changed or deleted meanwhile, which the watch will report.
+                    return  # The resource was changed or deleted meanwhile. The informer will report that.
                 self._metrics.record_error(error.spec.code)
                 if self._resource_errors.report(resource.uid, f"{resource.display_name}: {error}"):
                     await self._emit_event(resource, "Retrying", str(error), warning=True)
@@ -205,10 +217,10 @@ class ExperimentController:
         if action is ReconcileAction.REMOVE_FINALIZER:
             await self._remove_finalizer(resource)
         elif action is ReconcileAction.REJECT_COPY:
-            annotation = f"the annotation {TASK_ANNOTATION} of an experiment that ran before"
+            evidence = f"the annotation {TASK_ANNOTATION} of an experiment that ran before"
             await self._mark_not_started(
                 resource,
-                f"the resource has {annotation}, probably from a backup; to run it, create it without that annotation",
+                f"the resource has {evidence}, probably from a backup; to run it, create it without that annotation",
             )
         else:
             await self._mark_not_started(
@@ -218,7 +230,10 @@ class ExperimentController:
             )
 
     async def _report_outage(self, resource: ExperimentResource) -> None:
-        """Report in the status that the cluster is down. No finalizer is added, so new resources stay deletable."""
+        """Report in the resource's status that the cluster is unavailable.
+
+        A new resource does not get a finalizer during the outage, so users can still delete it.
+        """
         status = resource.status
         phase = status.phase or ResourcePhase.WAITING
         message = self._outage_message
@@ -235,7 +250,8 @@ class ExperimentController:
     async def _perform_task_action(
         self, resource: ExperimentResource, action: ReconcileAction, task: TaskRow | None
     ) -> None:
-        # The resource is new, or `kubectl replace` has reset it.
+        # A *claimed* resource has the operator's finalizer and the task ID annotation. Add them if the resource is new,
+        # or if `kubectl replace` has removed them.
         if action is not ReconcileAction.WITHDRAW and not resource.is_claimed:
             metadata = {
                 "finalizers": sorted({*resource.finalizers, FINALIZER}),
@@ -270,7 +286,7 @@ class ExperimentController:
         self._deferred_until[resource.version] = now + SCHEDULE_POLL_SECONDS
 
     async def _record_task_id(self, resource: ExperimentResource) -> ExperimentResource:
-        """Write the task ID to the status. This must follow the finalizer and precede the submission."""
+        """Write the task ID to the status. Call this after adding the finalizer and before submitting the task."""
         generation = resource.metadata["generation"]
         return await self._write_status(
             resource,
@@ -282,10 +298,12 @@ class ExperimentController:
         try:
             experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
             impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
+            # `mandate` is the Kubernetes identity whose rights limit the experiment.
             task: TaskRow | None = await self._client.submit(
                 experiment, scenarios=scenarios, task_id=resource.task_id, mandate=impersonation
             )
-        except Conflict:  # The task was accepted before its scenarios changed, or ended long ago.
+        # The ID is already used: either its task was accepted earlier with different scenarios, or it ended long ago.
+        except Conflict:
             task = None
         except (InvalidDocument, Refused, UsageError) as error:
             now = self._clock.wall()
@@ -299,21 +317,21 @@ class ExperimentController:
         await self._mirror_task(resource, task)
 
     async def _is_frozen(self, now: float) -> bool:
-        """Return whether a freeze, a period in which experiments are forbidden, is in effect.
+        """Return whether a *freeze* is in effect. A freeze is a period in which the cluster refuses experiments.
 
-        During a freeze, the submission is retried until the resource's start deadline.
+        A refusal during a freeze is not final: the submission is retried until the resource's start deadline.
         """
         return any(freeze.from_ms <= now * 1000 < freeze.to_ms for freeze in await self._client.freezes())
 
     async def _mirror_task(
         self, resource: ExperimentResource, task: TaskRow | None, *, past_deadline: bool = False
     ) -> None:
-        """Copy the state of the resource's task into its status.
+        """Copy the state of a task into its resource's status.
 
         Args:
             task: The task, or None to fetch it.
-            past_deadline: Whether the start deadline has passed. If so, and the cluster does not know the task, the
-                cluster must be kept from accepting a delayed submission.
+            past_deadline: Whether the start deadline has passed. If it has and the cluster does not know the task, this
+                method uses up the task ID, so that the cluster rejects a submission that is still in transit.
         """
         now = self._clock.wall()
         try:
@@ -335,7 +353,7 @@ class ExperimentController:
             await self._write_status(resource, status)
 
     async def _apply_pause_annotation(self, resource: ExperimentResource, task: TaskRow) -> TaskRow:
-        """Pause or resume the task if the annotation asks for it, and return the task's new state."""
+        """Pause or resume the task as `PAUSED_ANNOTATION` requests, and return the task's new state."""
         annotation = resource.metadata.get("annotations", {}).get(PAUSED_ANNOTATION)
         if annotation == "true" and task.status in (TaskStatus.PENDING, TaskStatus.RUNNING):
             return await self._client.pause(task.id)
@@ -345,7 +363,8 @@ class ExperimentController:
 
     async def _withdraw(self, resource: ExperimentResource, task: TaskRow | None) -> None:
         """Cancel the task of a deleted resource, and remove the finalizer once the task has ended."""
-        if task is None or task.final is None:  # `final` is set once the task has begun to end.
+        # `final` is the task's eventual status, or None until it starts to end.
+        if task is None or task.final is None:
             try:
                 task = await self._client.cancel(resource.task_id, reason="its resource in Kubernetes was deleted")
             except NotFound:
@@ -369,12 +388,13 @@ class ExperimentController:
         await self._remove_finalizer(resource)
 
     async def _consume_task_id(self, resource: ExperimentResource) -> bool:
-        """Submit a task that does nothing under the resource's ID, so that a delayed submission is rejected.
+        """Use up the resource's task ID by submitting a no-op task, so that a delayed real submission is rejected.
 
         Returns:
-            False if the real submission has arrived in the meantime.
+            True if the real submission will be rejected, or False if the cluster has already accepted it.
         """
         step = {"name": "nothing", "scenario": "connection_refused"}
+        # This label selector matches no node, so the step is skipped. `FINALIZER` serves only as a label name here.
         no_targets = {"selector": {FINALIZER: "nobody"}, "onNoTargets": "skip"}
         spec = {"description": "withdrawn before it began", "targetNodes": no_targets, "steps": [step]}
         try:

@@ -47,9 +47,10 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
     "StrengthSearch": {"different values for `from` and `to`": "self.from != self.to"},
     "Ramp": {"different values for `from` and `to`": "self.from != self.to"},
 }
-"""The CEL (Common Expression Language) rules that relate several fields, by model class.
+"""The CEL (Common Expression Language) rules that involve several fields, keyed by the name of their model class.
 
-Each rule maps its error message to its condition. A message states what is expected, in the same words as the model.
+Each inner dict maps an error message to the condition that must hold. A message states what is expected, in the same
+words as the model's own validation error.
 """
 
 _VALID_NAME_RULE: Final = {
@@ -90,7 +91,8 @@ def build_crds() -> list[Json]:
 
 def as_yaml(documents: list[Json]) -> str:
     """Return the documents as one YAML stream for `kubectl apply -f -`."""
-    copies = json.loads(json.dumps(documents))  # YAML would write shared objects as aliases.
+    # The JSON round trip duplicates shared objects, which YAML would otherwise write as aliases.
+    copies = json.loads(json.dumps(documents))
     return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
 
 

@@ -35,7 +35,7 @@ def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
 
 
 def format_refusal(error: RaftchaosError) -> str:
-    """Return the reason for a refusal as one line, followed by the error's hint if it has a specific one."""
+    """Return the reason for a refusal as one line. Append the error's hint unless it is only a generic one."""
     parts = [line.strip() for line in error.message.splitlines()]
     if error.hint and error.has_specific_hint:
         parts.append(str(error.hint))
@@ -45,7 +45,7 @@ def format_refusal(error: RaftchaosError) -> str:
 async def prepare_submission(
     server: ApiServerClient, manifest: Mapping[str, Any], policy: OperatorPolicy
 ) -> tuple[Json, list[Json]]:
-    """Return an experiment's document with the policy's limits applied, and the scenarios that it names.
+    """Return an experiment's document, with the policy's limits applied, and the scenarios that the experiment uses.
 
     Raises:
         InvalidDocument: The experiment violates the policy.
@@ -59,13 +59,16 @@ async def prepare_submission(
 
 
 def scenario_names(spec: Any) -> set[str]:
-    """Return the names of the scenarios that the steps of a spec refer to, excluding fault types."""
+    """Return the names of the scenarios that the steps of a spec refer to.
+
+    A step's `scenario` field can also hold the name of a fault type. Such names are omitted.
+    """
     references = {step.get("scenario") for _, step in iter_spec_entries(spec, "steps")}
     return {name for name in references if isinstance(name, str)} - set(FAULTS)
 
 
 async def fetch_scenarios(server: ApiServerClient, manifest: Mapping[str, Any]) -> list[Json]:
-    """Fetch the scenarios that an experiment names from its namespace. Raises ApiServerFailed."""
+    """Fetch the scenarios that an experiment refers to, from the experiment's namespace. Raises ApiServerFailed."""
     names = scenario_names(manifest["spec"])
     if not names:
         return []

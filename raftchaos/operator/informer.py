@@ -20,7 +20,8 @@ _RELIST_DELAY_SECONDS: Final = 1.0
 class ExperimentInformer:
     """Caches the resources of the given namespaces, or of all namespaces if none are given.
 
-    A resource can be missing from the cache after an outage, so its absence must never cancel a running experiment.
+    After an outage of the API server, a resource that still exists can be missing from the cache. Callers must
+    therefore never cancel a running experiment just because its resource is missing.
     """
 
     def __init__(
@@ -35,10 +36,10 @@ class ExperimentInformer:
         self._error_log = error_log
         self._on_event = on_event
         self._cache: dict[str, dict[str, ExperimentResource]] = {}
-        """The resources by namespace and UID. The empty namespace stands for all of them."""
+        """The resources by namespace and then by UID. If all namespaces are watched, the only outer key is ""."""
         self._namespaces = tuple(namespaces) or ("",)
         self.changed = asyncio.Event()
-        """An event that is set at each change. The controller clears it."""
+        """Set whenever a listing or a watch event updates the cache. The reconciliation loop clears it."""
 
     @property
     def resources(self) -> list[ExperimentResource]:
@@ -68,6 +69,7 @@ class ExperimentInformer:
                 resources_by_uid = self._cache[namespace] = {
                     resource.uid: resource for resource in map(ExperimentResource, listing["items"])
                 }
+                # An empty message clears the previous error.
                 self._error_log.report(f"list {namespace}", "")
                 self.changed.set()
                 version = listing["metadata"]["resourceVersion"]

@@ -1,7 +1,7 @@
 """Leader election among the replicas of the operator, by means of a Kubernetes Lease.
 
-Two active operators do no harm, so the election only avoids duplicate work. If the Lease does not exist or is not
-accessible, every operator is active.
+Only the leader reconciles resources. Having two leaders at once does no harm; the election only avoids duplicate work.
+If the Lease does not exist or access to it is forbidden, every replica acts as a leader.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class LeaderElection:
     def __init__(
         self, server: ApiServerClient, clock: Clock, namespace: str, identity: str, error_log: DeduplicatingErrorLog
     ) -> None:
-        """Create a candidate. An operator that restarts with the same `identity` regains its Lease immediately."""
+        """Create a candidate. A replica that restarts with the same `identity` regains its Lease immediately."""
         self._path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/raftchaos-operator"
         self._server = server
         self._clock = clock
@@ -42,13 +42,14 @@ class LeaderElection:
         self._leads_until = 0.0
         self._observed_version = ""
         self._observed_at = 0.0
-        """The local time at which `_observed_version` was first seen.
+        """The time at which this replica first saw `_observed_version`, the Lease's latest resource version.
 
-        The Lease's expiry is measured from this time, because the clocks of other operators may be wrong.
+        The Lease's expiry is measured from this local time rather than from the Lease's `renewTime`, because the clocks
+        of other replicas may be wrong.
         """
 
     def is_leader(self) -> bool:
-        """Return whether this operator is the active one."""
+        """Return whether this replica is the leader."""
         return self._clock.boot() < self._leads_until
 
     async def run(self) -> None:
@@ -81,6 +82,7 @@ class LeaderElection:
                 self._leads_until = now + LEASE_SECONDS
             else:
                 self._leads_until = 0.0
+            # An empty message clears the previous error.
             self._error_log.report(self._path, "")
         except ApiServerFailed as error:
             if error.status == _HTTP_CONFLICT:

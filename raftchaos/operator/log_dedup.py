@@ -9,13 +9,17 @@ log = logging.getLogger(__name__)
 
 
 class DeduplicatingErrorLog:
-    """Logs an error when it appears, changes or is resolved, however often it is reported in between."""
+    """Logs an error only when it first appears, changes or is resolved. Repeated reports are not logged."""
 
     def __init__(self) -> None:
         self._current_errors: dict[str, str] = {}
 
     def report(self, subject: str, message: str) -> bool:
-        """Record the current error of a subject, and return whether it is new. An empty message clears the error."""
+        """Record the current error of a subject, and return whether the error is new.
+
+        `subject` is any key that identifies what has failed, such as a resource's UID. An empty message clears the
+        subject's error.
+        """
         previous_message = self._current_errors.pop(subject, "")
         if not message:
             if previous_message:

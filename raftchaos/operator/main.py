@@ -42,16 +42,26 @@ class OperatorSettings:
     url: str = ""
     """The URL of the API server. If it is empty, the pod's environment provides it."""
     account: Path = SERVICE_ACCOUNT
-    """The directory of the service account. If it names a namespace, the operators elect a leader there."""
+    """The directory with the service account's credentials.
+
+    If the directory contains a `namespace` file, the operator's replicas elect a leader through a Lease in that
+    namespace.
+    """
     listen: str = ""
     """The HOST:PORT for the webhook, health checks and metrics. If it is empty, they are not served."""
     certificate: Path | None = None
-    """The directory of the server's certificate. If it is None, the operator generates and registers one."""
+    """The directory with the HTTPS server's certificate.
+
+    If it is None, the operator generates a certificate and adds it to the webhook configuration.
+    """
     policy: OperatorPolicy = field(default_factory=OperatorPolicy)
 
 
 async def run_operator(settings: OperatorSettings, client: Client) -> None:
-    """Run the operator until SIGTERM or SIGINT. Raises RaftchaosError if the settings are unusable."""
+    """Run the operator until SIGTERM or SIGINT. Raises RaftchaosError if the settings are unusable.
+
+    `client` is the connection to the raftchaos peers.
+    """
     main_task = asyncio.current_task()
     assert main_task is not None
     for signal_number in (signal.SIGTERM, signal.SIGINT):
@@ -87,7 +97,7 @@ async def _run_components(
         await registrar.refresh()
         authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces, lambda: registrar.key)
         admission = AdmissionWebhook(server, settings.policy, authorizer, clock)
-        # The first validation takes seconds, so an empty one runs before any user has to wait for it.
+        # The first validation takes seconds. Warm up with an empty spec, so that no user has to wait that long.
         await check_policy("", settings.policy, {}, "", "")
         http_server = serve_https(settings.listen, registrar, admission, metrics, informer.has_synced)
         await exit_stack.enter_async_context(http_server)

@@ -21,7 +21,7 @@ M = TypeVar("M", Counter, Histogram)
 
 
 class OperatorMetrics:
-    """The counters of this operator since it started, and the gauges of its current experiments."""
+    """The operator's metrics: counters that accumulate from its start, and gauges for the current experiments."""
 
     def __init__(self) -> None:
         # Omit the `_created` series, for consistency with the metrics of raftchaos peers.
@@ -31,6 +31,7 @@ class OperatorMetrics:
         self._errors = self._create_metric(Counter, "reconciliation_errors_total")
         self._durations = self._create_metric(Histogram, "reconciliation_duration_seconds", buckets=DURATION_BUCKETS)
         self._events = self._create_metric(Counter, "crd_events_total")
+        # Create every labeled series now, so that it is exported with the value 0 before its first increment.
         for code in ERROR_TYPES:
             self._errors.labels(code)
         for event in EVENTS:
@@ -39,11 +40,11 @@ class OperatorMetrics:
     def register_gauges(
         self, experiments: Callable[[], Iterable[ExperimentResource]], is_leader: Callable[[], bool]
     ) -> None:
-        """Add the gauges, which call these functions at each scrape."""
+        """Register the gauges. Their values are computed at each scrape by calling `experiments` and `is_leader`."""
         self._registry.register(_GaugeCollector(experiments, is_leader))
 
     def record_reconciliation(self, seconds: float) -> None:
-        """Count one attempt to reconcile a resource, and its duration."""
+        """Count one attempt to reconcile a resource, and record its duration."""
         self._reconciliations.inc()
         self._durations.observe(seconds)
 

@@ -1,4 +1,4 @@
-"""The operator's policy, which limits every experiment in Kubernetes, and its warnings about risky experiments."""
+"""The operator's policy, which limits every experiment in Kubernetes, and warnings about risky experiments."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ class OperatorPolicy:
     """The highest allowed value for each field of `spec.safety`, such as maxNodes."""
 
     def apply_limits(self, spec: Spec) -> dict[str, Any]:
-        """Return a copy of the spec in which the missing limits of `safety` are set to the policy's maximums.
+        """Return a copy of the spec in which each limit that `safety` omits is set to the policy's maximum.
 
-        If a limit is added, the defaults that Kubernetes would fill in are added too.
+        If any limit is added, the other omitted fields of `safety` also get their default values, as Kubernetes would
+        fill them in.
         """
         safety = spec.get("safety") or {}
         added_limits = {
@@ -46,7 +47,8 @@ class OperatorPolicy:
     def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems) -> None:
         """Add each violation of the policy to `problems`.
 
-        The spec does not have to be valid. Its expressions are evaluated before it is checked.
+        The spec does not have to be valid. Template expressions in the spec are evaluated first, so the policy applies
+        to their results. `origin` identifies the document in error messages.
         """
         rendered_document, *_ = render_document({"spec": spec}, origin, Problems(), ())
         spec = rendered_document["spec"]
@@ -66,7 +68,7 @@ class OperatorPolicy:
 
 
 def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
-    """Yield the path and the name of each namespace whose pods a spec or a step targets."""
+    """Yield each namespace whose pods a spec or a step targets, as (path of the field, namespace name)."""
     if isinstance(section.get("else"), Mapping):
         yield from _target_namespaces(section["else"], (*path, "else"))
     children: list[tuple[Path, Any]] = [(("targetPods",), section.get("targetPods"))]
@@ -83,10 +85,11 @@ def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
 
 
 def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
-    """Yield a warning of at most 120 characters for each risk that the author may have overlooked.
+    """Yield a warning of at most 120 characters for each risk that the experiment's author may have overlooked.
 
-    `spec.explore` describes an automatic search for faults that break a service. Its *entry proxy* is the proxy in
-    front of the service. Faults that cannot be limited to single requests affect all customers.
+    Some warnings concern an *exploration* (`spec.explore`), an automatic search for faults that break a service. The
+    *entry proxy* is the proxy in front of that service, and *customers* are the service's real users. An exploration
+    normally limits its faults to selected requests. A fault that cannot be limited in this way affects all customers.
     """
     if not experiment.steady_state and experiment.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
@@ -103,9 +106,11 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
             f"all customers get up to {len(experiment.steps)} successive fault sets, "
             "because spec.explore.identity is none"
         )
-    elif experiment.explore is not None and not experiment.explore.look_only:  # A look-only search injects nothing.
+    # With `look_only`, no faults are injected.
+    elif experiment.explore is not None and not experiment.explore.look_only:
         if experiment.explore.customers_share == 1:
             yield "all requests at the entry proxy may get faults; set spec.safety.customersPercent to limit this"
+        # `everybody` is true for a candidate fault that affects all requests.
         if any(candidate.everybody for candidate in experiment.explore.candidates):
             yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
     if SELF_HARM in experiment.disarmed_safety_nets:

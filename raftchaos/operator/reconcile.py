@@ -1,8 +1,8 @@
 """Chooses the operator's next action for a ChaosOrchestration resource.
 
-The choice is level-triggered: it depends only on the resource's current state and the time, never on the event that led
-there. "The cluster" means the raftchaos peers, which run the resource as a *task* (one execution) or a *schedule*
-(recurring executions).
+The choice is level-triggered: it depends only on the resource's current state and the time, never on the event that
+caused that state. "The cluster" means the raftchaos peers, which run the resource as a *task* (one execution) or a
+*schedule* (recurring executions).
 """
 
 from __future__ import annotations
@@ -20,13 +20,18 @@ from raftchaos.operator.status import ResourcePhase, ResourceStatus
 FINALIZER: Final = "raftchaos.io/revert"
 """The finalizer that keeps Kubernetes from deleting a resource before its faults are reverted."""
 TASK_ANNOTATION: Final = "raftchaos.io/task"
-"""The annotation that holds the task ID. Unlike the status, it survives in copies and backups."""
+"""The annotation that holds the task ID. Unlike the status, an annotation is preserved in copies and backups."""
 PAUSED_ANNOTATION: Final = "raftchaos.io/paused"
-"""The annotation with which users pause (`true`) and resume (`false`) an experiment. The spec cannot be edited."""
-START_DEADLINE_SECONDS: Final = 600.0
-"""An experiment must start within this time of its creation, so that a forgotten one injects no faults."""
+"""The annotation with which users pause (`true`) and resume (`false`) an experiment.
 
-_TASK_PREFIX_LENGTH: Final = 43  # With a hyphen and a UID, this reaches the maximum length of a task ID.
+This is an annotation rather than a spec field, because the spec cannot be edited once the experiment has started.
+"""
+START_DEADLINE_SECONDS: Final = 600.0
+"""An experiment must start within this time of its creation, so that a forgotten resource cannot inject faults later.
+"""
+
+# A task ID is a prefix of the resource's name, a hyphen and the UID. This is the longest prefix that fits in an ID.
+_TASK_PREFIX_LENGTH: Final = 43
 _UID_LENGTH: Final = 36
 _SCHEDULE_PREFIX_LENGTH: Final = 40
 _SCHEDULE_SUFFIX_LENGTH: Final = 8
@@ -49,7 +54,10 @@ class ReconcileAction(Enum):
     WITHDRAW = auto()
     """Cancel the task, and remove the finalizer once the faults are reverted."""
     GIVE_UP = auto()
-    """Stop submitting and mark the resource as not started, unless the cluster has accepted it after all."""
+    """Stop submitting, because the start deadline has passed.
+
+    Mark the resource as not started, unless the cluster turns out to have accepted an earlier submission.
+    """
     REMOVE_FINALIZER = auto()
     """Remove the finalizer, so that Kubernetes can delete the resource."""
     SYNC_SCHEDULE = auto()
@@ -77,7 +85,7 @@ class ExperimentResource:
 
     @property
     def uid(self) -> str:
-        """The UID, which no other resource has or ever had."""
+        """The Kubernetes UID, which is unique even among deleted resources."""
         return str(self.metadata["uid"])
 
     @property
@@ -105,12 +113,12 @@ class ExperimentResource:
 
     @property
     def is_scheduled(self) -> bool:
-        """Whether the resource has a schedule, or had one when its status was written."""
+        """Whether the spec has a schedule, or the status still shows the phase `Scheduled`."""
         return self.manifest["spec"].get("schedule") is not None or self.status.phase is ResourcePhase.SCHEDULED
 
     @property
     def schedule_name(self) -> str:
-        """The name of the resource's schedule in the cluster. A part of the UID makes it unique."""
+        """The name of the resource's schedule in the cluster. It ends with a part of the UID, for uniqueness."""
         return f"{self.metadata['name'][:_SCHEDULE_PREFIX_LENGTH].rstrip('.-')}-{self.uid[:_SCHEDULE_SUFFIX_LENGTH]}"
 
     @property
@@ -132,8 +140,8 @@ class ExperimentResource:
     def is_copy(self) -> bool:
         """Whether the resource refers to the task of an earlier resource with the same name.
 
-        This happens when it is restored from a backup or from the output of `kubectl get -o yaml`. A copy with a
-        different name counts as a new experiment.
+        This happens when the resource is restored from a backup or from the output of `kubectl get -o yaml`. A copy
+        with a different name counts as a new experiment.
         """
         has_foreign_status = self.status.task_id not in (None, self.task_id)
         # A task ID is the resource's name followed by its UID.
@@ -162,13 +170,13 @@ def next_action(resource: ExperimentResource, now: float) -> ReconcileAction:
             else ReconcileAction.SYNC_SCHEDULE
         )
     phase = resource.status.phase
-    has_started = resource.status.task_id == resource.task_id
+    has_recorded_task_id = resource.status.task_id == resource.task_id
     has_ended = phase is not None and phase.is_final
     if resource.metadata.get("deletionTimestamp"):
         if FINALIZER not in resource.finalizers:
             return ReconcileAction.NOTHING
-        return ReconcileAction.WITHDRAW if has_started and not has_ended else ReconcileAction.REMOVE_FINALIZER
-    if has_started:
+        return ReconcileAction.WITHDRAW if has_recorded_task_id and not has_ended else ReconcileAction.REMOVE_FINALIZER
+    if has_recorded_task_id:
         if has_ended:
             return ReconcileAction.NOTHING
         if phase is not ResourcePhase.SUBMITTING:

@@ -1,6 +1,7 @@
-"""Reconciles the resources that have a schedule. The raftchaos cluster stores the schedule and starts its tasks.
+"""Reconciles the Kubernetes resources that have a schedule.
 
-A *task* is one execution of an experiment. A *firing* is one time at which a schedule was due to start a task.
+"The cluster" means the raftchaos peers, which store each schedule and start its tasks. A *task* is one execution of an
+experiment. A *firing* is an occasion on which a schedule was due to start a task.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
 
 SCHEDULE_POLL_SECONDS: Final = 10.0
-"""Schedules are polled less often than tasks, because they change only when they fire."""
+"""How often a schedule is polled. This is less often than for a task, because a schedule changes only when it fires."""
 
 
 class ScheduleReconciler:
@@ -69,6 +70,7 @@ class ScheduleReconciler:
                 experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
                 impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
                 experiment["metadata"]["name"] = resource.schedule_name
+                # `mandate` is the Kubernetes identity whose rights limit the experiment.
                 schedule = await self._client.save_schedule(experiment, scenarios=scenarios, mandate=impersonation)
         except (InvalidDocument, Refused, UsageError) as error:
             refusal = format_refusal(error)
@@ -77,7 +79,9 @@ class ScheduleReconciler:
             return ResourceStatus(observed_generation=generation).updated(
                 now, phase=ResourcePhase.REFUSED, message=refusal
             )
-        # The status shows the latest task that has a verdict, or else the latest task.
+        # The status shows the latest task that has a verdict, or else the latest task. A firing's `task` is the ID of
+        # the task that it started, if any. Its `outcome` is that task's verdict, or the task's status while it is
+        # unfinished.
         started_firings = [firing for firing in reversed(schedule.firings) if firing.task]
         concluded_firing = next((firing for firing in started_firings if firing.outcome in set(Verdict)), None)
         reported_firing = concluded_firing or next(iter(started_firings), None)
@@ -92,7 +96,7 @@ class ScheduleReconciler:
         )
 
     async def _revocation_message(self, resource: ExperimentResource) -> str | None:
-        """Return a message if the schedule must end because its user has lost a right, or else None."""
+        """Return a message if the user who applied the resource has lost a required permission, or else None."""
         try:
             await self._authorizer.reauthorize(resource.manifest)
         except Refused as error:
@@ -100,7 +104,10 @@ class ScheduleReconciler:
         return None
 
     async def delete(self, resource: ExperimentResource, unfinished_tasks: Mapping[str, TaskRow]) -> bool:
-        """Take the next step in deleting a schedule: suspend it, cancel its tasks, and then delete it.
+        """Take the next step in deleting a schedule. Call this repeatedly until it returns True.
+
+        The steps are to suspend the schedule, to cancel its tasks, and to delete the schedule once those tasks have
+        ended.
 
         Returns:
             Whether the schedule is gone.
@@ -110,10 +117,10 @@ class ScheduleReconciler:
             return True
         if not schedule.suspended:
             await self._client.suspend_schedule(schedule.name)
-            return False  # It may have started a task since `unfinished_tasks` was read.
+            return False  # The schedule may have started a task since `unfinished_tasks` was read.
         active_tasks = [unfinished_tasks[firing.task] for firing in schedule.firings if firing.task in unfinished_tasks]
         for task in active_tasks:
-            if task.final is None:  # Otherwise the task is already ending.
+            if task.final is None:  # `final`, the task's eventual status, is set once the task starts to end.
                 await self._client.cancel(task.id, reason="its resource in Kubernetes was deleted")
         if not active_tasks:
             await self._client.delete_schedule(schedule.name)
@@ -127,7 +134,7 @@ class ScheduleReconciler:
 
 
 def _describe_schedule(schedule: ScheduleView) -> str:
-    """Return when a schedule fires next, and why its last firing was skipped if it was."""
+    """Return a message that says when a schedule fires next. If its last firing was skipped, include the reason."""
     if schedule.upcoming_ms:
         message = f"next at {format_timestamp(schedule.upcoming_ms[0] / 1000)}"
     elif schedule.suspended:

@@ -8,9 +8,9 @@ from typing import Any, Final
 from raftchaos.model.schema.json_schema import Json
 
 CelRules = Mapping[str, Mapping[str, str]]
-"""Validation rules in CEL (Common Expression Language), by the name of their model class.
+"""Validation rules in CEL (Common Expression Language), keyed by the name of the model class that they apply to.
 
-The rules of a class map each error message to its condition.
+Each inner mapping maps an error message to the condition that must hold.
 """
 
 _COPIED_KEYWORDS: Final = (
@@ -21,9 +21,10 @@ _PRESERVE_UNKNOWN_FIELDS: Final = "x-kubernetes-preserve-unknown-fields"
 
 
 def to_structural_schema(schema: Json, rules: CelRules) -> Json:
-    """Convert a schema recursively, and attach the CEL rules of each class.
+    """Convert a schema recursively. Each subschema gets the CEL rules of the model class that its `title` names.
 
-    A value that can have several types is accepted without validation; the peers check it later.
+    Kubernetes does not validate a field that can have several types. The raftchaos peers check such a field when the
+    experiment is submitted.
     """
     converted: dict[str, Any] = {key: schema[key] for key in _COPIED_KEYWORDS if key in schema}
     if "type" not in schema:

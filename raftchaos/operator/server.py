@@ -1,4 +1,8 @@
-"""The operator's HTTPS server: public health checks and metrics, and the admission webhook for the API server."""
+"""The operator's HTTPS server.
+
+It serves health checks and metrics without authentication. It also serves the admission webhook, which only the
+Kubernetes API server may call.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.webhook_config import WebhookRegistrar
 
 _MAX_REVIEW_BYTES: Final = 4 * 1024 * 1024
-"""A Kubernetes resource has at most 1.5 MiB, and a review contains both its old and its new version."""
+"""The size limit of an AdmissionReview, which holds the old and the new version of a resource (up to 1.5 MiB each)."""
 _API_SERVER_CALLER: Final = "the API server"
 
 log = logging.getLogger(__name__)

@@ -2,7 +2,7 @@
 
 A *task* is an experiment that the cluster has accepted.
 
-The docstrings of the two models and the descriptions of their fields appear in the CustomResourceDefinition.
+The docstrings and field descriptions of `Condition` and `ResourceStatus` appear in the CustomResourceDefinition.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from raftchaos.model.explanations import explain_task, explain_verdict
 from raftchaos.model.schema.base import SchemaOverride, SpecModel
 from raftchaos.model.state.statuses import Verdict
 
-_PROGRESS_STEP_PERCENT: Final = 5  # Finer steps would cause one write per second for each experiment.
+# Progress is rounded down to a multiple of this. Otherwise each experiment would cause one status write per second.
+_PROGRESS_STEP_PERCENT: Final = 5
 
 
 class ResourcePhase(StrEnum):
@@ -53,7 +54,8 @@ class ResourcePhase(StrEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> ResourcePhase:
-        # A newer release wrote this phase. Mirroring the task replaces it with a known one.
+        # An unknown phase was written by a newer release of the operator. Treat it as running, so that the operator
+        # copies the task's state again and thereby overwrites the phase with a known one.
         return cls.RUNNING
 
     @property
@@ -123,7 +125,7 @@ class ResourceStatus(SpecModel):
     conditions: Annotated[list[Condition], "The conditions, for use with `kubectl wait`."] = []
 
     def updated(self, now: float, **fields: Any) -> ResourceStatus:
-        """Return a copy with these fields and the resulting conditions. `now` is in seconds since the epoch."""
+        """Return a copy with `fields` replaced and the conditions recomputed. `now` is in seconds since the epoch."""
         status = replace(self, **fields)
         return replace(status, conditions=_derive_conditions(status, now))
 
@@ -132,7 +134,8 @@ class ResourceStatus(SpecModel):
         phase = ResourcePhase(task.status[0].upper() + task.status[1:])
         message = explain_verdict(task) if task.verdict else explain_task(task)
         steps = task.steps if isinstance(task, TaskView) else ()
-        pods = dict.fromkeys(pod for step in steps for pod in step.pods)  # Only a `TaskView` names the pods.
+        # Only `TaskView`, the detailed form of `TaskRow`, lists pods.
+        pods = dict.fromkeys(pod for step in steps for pod in step.pods)
         percent = 100 if phase.is_final else int(task.progress * 100)
         return self.updated(
             now,
@@ -160,7 +163,7 @@ def _derive_conditions(status: ResourceStatus, now: float) -> list[Condition]:
     if phase in (None, ResourcePhase.WAITING, ResourcePhase.SUBMITTING, ResourcePhase.SCHEDULED):
         return status.conditions
     has_ended_cleanly = phase.is_final and phase not in (ResourcePhase.REVERT_FAILED, ResourcePhase.LOST)
-    # None omits the condition.
+    # A condition whose value is None is omitted from the result.
     truth_values: dict[_ConditionType, bool | None] = {
         "Valid": None if phase is ResourcePhase.NOT_STARTED else phase is not ResourcePhase.REFUSED,
         "Progressing": not phase.is_final,

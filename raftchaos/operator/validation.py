@@ -2,9 +2,9 @@
 
 A *scenario* is a reusable set of faults to which an experiment can refer.
 
-Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in separate
-processes that are killed at a time limit (`raftchaos.http_server.validator_pool`), one at a time for each user or
-namespace.
+Any user who may create a resource could write one that takes very long to parse. Parsing therefore runs in worker
+processes (`raftchaos.http_server.validator_pool`), which are killed if they exceed a time limit. Each *caller*, a user
+or a namespace, can have only one document parsed at a time.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
 from raftchaos.records.record import Record
 
 _ALL_NAMESPACES: Final = ""
-"""The API server's notation for all namespaces. Faults on nodes use this scope, because a node has no namespace."""
+"""The API server's notation for all namespaces.
+
+An experiment that targets nodes rather than pods counts as affecting all namespaces, because nodes have no namespace.
+"""
 _VALIDATOR_POOL: Final = ValidatorPool()
 
 
@@ -36,13 +39,15 @@ class ExperimentAnalysis(Record, frozen=True):
 
 
 async def check_policy(caller: str, policy: OperatorPolicy, spec: Spec, namespace: str, name: str) -> None:
-    """Check a spec against the operator's policy.
+    """Check a spec against the operator's policy. Errors of the validator pool propagate.
 
     Args:
-        caller: The user or namespace in whose queue the work waits.
+        caller: The user or namespace on whose behalf the check runs. Each caller has its own queue.
+        namespace: The namespace of the resource.
+        name: The name of the resource, for error messages.
 
     Raises:
-        InvalidDocument: The spec violates the policy. Any error of the validator pool also propagates.
+        InvalidDocument: The spec violates the policy.
     """
     await _VALIDATOR_POOL.run_in_worker(caller, type(None), check_policy_in_worker, policy, spec, namespace, name)
 

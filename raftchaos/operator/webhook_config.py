@@ -1,8 +1,11 @@
-"""Maintains the webhook configuration through which the API server and the operators authenticate each other.
+"""Maintains the webhook configuration, through which the Kubernetes API server and the operator authenticate each
+other.
 
-Each operator generates a self-signed certificate and adds it to the webhook's `caBundle`. The peers' CA is not used,
-because raftchaos clients treat any server with a certificate from that CA as a peer. In the other direction, the
-webhook's URL path contains a secret key, which proves that a request comes from the API server.
+The API server authenticates the operator by its certificate. Each replica of the operator generates a self-signed
+certificate and adds it to the webhook's `caBundle`. The certificate is not signed by the CA of the raftchaos peers,
+because raftchaos clients would then trust the operator as if it were a peer.
+
+The operator authenticates the API server by the *key*, a secret in the webhook's URL path.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 WEBHOOK_CONFIG_PATH: Final = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/raftchaos"
 _CERTIFICATE_LIFETIME_SECONDS: Final = 30 * 24 * 3600.0
 _REFRESH_INTERVAL_SECONDS: Final = 30.0
-_MAX_BUNDLE_CERTIFICATES: Final = 8  # This covers the running operators and some that have exited.
+_MAX_BUNDLE_CERTIFICATES: Final = 8  # Enough for the running replicas and for some that have exited.
 _KEY_BYTES: Final = 24
 _HTTP_CONFLICT: Final = 409
 _MAX_UPDATE_ATTEMPTS: Final = 3
@@ -44,7 +47,7 @@ Json = dict[str, Any]
 
 
 class WebhookRegistrar:
-    """Keeps the server's certificate valid, and the webhook's `caBundle` and key up to date."""
+    """Keeps the operator's TLS certificate valid, and keeps the webhook's `caBundle` and key up to date."""
 
     def __init__(
         self, server: ApiServerClient, clock: Clock, error_log: DeduplicatingErrorLog, certificate_dir: Path | None
@@ -52,6 +55,7 @@ class WebhookRegistrar:
         """Create a registrar, which has no certificate until the first `refresh`.
 
         Args:
+            server: The client for the Kubernetes API server.
             certificate_dir: A directory with `tls.crt` and `tls.key`, or None to generate a certificate. The provider
                 of these files, such as cert-manager, must also set the `caBundle`.
         """
@@ -87,6 +91,7 @@ class WebhookRegistrar:
             for _ in range(_MAX_UPDATE_ATTEMPTS):
                 if await self._try_register():
                     break
+            # An empty message clears the previous error.
             self._error_log.report(WEBHOOK_CONFIG_PATH, "")
         except ApiServerFailed as error:
             if self._certificate_dir is None:
@@ -111,7 +116,8 @@ class WebhookRegistrar:
                 f"{directory} has no usable tls.crt and tls.key, so the previous certificate stays in use: {error}",
             )
         else:
-            self._certificate = b"loaded"  # A placeholder that only records that a certificate is in use.
+            # For a certificate from files, only the truthiness of this value matters.
+            self._certificate = b"loaded"
             self._error_log.report(str(directory), "")
 
     def _ensure_certificate(self, hosts: Sequence[str]) -> None:
@@ -119,10 +125,10 @@ class WebhookRegistrar:
         now = self._clock.wall()
         if self._hosts == hosts and now < self._renew_at:
             return
-        key, certificate = create_server_certificate(hosts, now=now, seconds=_CERTIFICATE_LIFETIME_SECONDS)
-        # `ssl` loads only files, and an in-memory file keeps the private key off the disk.
+        private_key, certificate = create_server_certificate(hosts, now=now, seconds=_CERTIFICATE_LIFETIME_SECONDS)
+        # `ssl` can load a certificate only from a file. Use an in-memory file, to keep the private key off the disk.
         with os.fdopen(os.memfd_create("certificate"), "wb") as file:
-            file.write(key + certificate)
+            file.write(private_key + certificate)
             file.flush()
             self.tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
         self._hosts = hosts
@@ -133,7 +139,7 @@ class WebhookRegistrar:
         """Add the certificate and the key to each webhook that lacks them.
 
         Returns:
-            False if another operator changed the configuration first, so that it must be read again.
+            True on success. False if another replica changed the configuration first; the caller should then try again.
         """
         configuration = await self._server.get(WEBHOOK_CONFIG_PATH)
         webhooks = configuration["webhooks"]
@@ -157,7 +163,7 @@ class WebhookRegistrar:
         return True
 
     def _client_config_patch(self, config: Json, key: str) -> Json:
-        """Return the patch that makes a webhook trust this operator and send the key. It may be empty."""
+        """Return the patch that adds this replica's certificate and the key to a `clientConfig`, as needed."""
         patch: Json = {} if _extract_key(config) == key else _key_patch(config, key)
         ca_bundle = base64.b64decode(config.get("caBundle") or "")
         if self._certificate_dir is None and self._certificate not in ca_bundle:
@@ -165,7 +171,7 @@ class WebhookRegistrar:
         return patch
 
     def _other_certificates(self, ca_bundle: bytes) -> bytes:
-        """Return the unexpired certificates in a bundle, newest first, leaving space for this operator's own."""
+        """Return the newest unexpired certificates in a bundle, limited in number so that one more still fits."""
         try:
             certificates = load_certificates(ca_bundle) if ca_bundle.strip() else []
         except DataCorrupt:

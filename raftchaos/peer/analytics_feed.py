@@ -3,7 +3,8 @@
 The *analyst* is the child process that records metrics and detects anomalies. Traffic arrives in *traffic buckets*,
 each of which holds the serialized statistics of one second.
 
-A *run* is one step of an experiment on one node. A *load* is a stream of requests that raftchaos sends to a service.
+A *node* is one member of the raftchaos cluster. A *run* is one step of an experiment on one node. A *load* is a stream
+of requests that raftchaos sends to a service.
 """
 
 from __future__ import annotations
@@ -30,7 +31,11 @@ _ENDED_STATUSES = frozenset(map(str, ENDED_RUN_STATUSES))
 
 
 class AnalyticsFeed:
-    """Forwards this node's data to the analyst, without ever waiting for it."""
+    """Forwards this node's data to the analyst, without ever waiting for the analyst.
+
+    The analyst is started on demand, by the first traffic. Messages sent with `start=False` do not start it, and stay
+    queued until it runs.
+    """
 
     def __init__(self, analyst: AnalystProcess, health: NodeHealth, proxy: ProxyControl, node: str) -> None:
         self._analyst = analyst
@@ -41,30 +46,31 @@ class AnalyticsFeed:
         self.on_bucket: Callable[[bytes], None] = lambda bucket: None
         """Called with each traffic bucket of the proxies."""
         self.on_load_bucket: Callable[[str, bytes], None] = lambda key, bucket: None
-        """Called with the key and each traffic bucket of a load."""
+        """Called with each traffic bucket of a load. The first argument is the key that identifies the load."""
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
-        """Returns the Unix time at which a run ended according to the replicated state, or None if it is active."""
+        """Returns the Unix time at which a run ended, according to the replicated state, or None if it is still active.
+        """
 
     def on_load(self, key: str, bucket: bytes) -> None:
-        """Forward one traffic bucket of the load with this key."""
+        """Forward one traffic bucket of the load that `key` identifies."""
         self._analyst.send(TrafficUpdate(bucket, from_load=True))
         self.on_load_bucket(key, bucket)
 
     async def run(self) -> None:
         """Forward the proxies' traffic buckets every second, until cancelled.
 
-        An analyst that has restarted or missed messages is sent the full list of active faults. It might otherwise
-        believe that a fault never ended.
+        If the analyst has restarted or messages to it were dropped, also send it the full list of active faults. The
+        analyst might otherwise assume that a fault never ended.
         """
-        last_sync: tuple[int | None, int] = None, 0
+        last_pid_and_drop_count: tuple[int | None, int] = None, 0
         while True:
             await asyncio.sleep(limits.BUCKET_INTERVAL)
-            if (self._analyst.pid, self._analyst.dropped) != last_sync:
-                last_sync = self._analyst.pid, self._analyst.dropped
+            if (self._analyst.pid, self._analyst.dropped) != last_pid_and_drop_count:
+                last_pid_and_drop_count = self._analyst.pid, self._analyst.dropped
                 self._analyst.send(FaultUpdate(tuple(self._active_faults.values()), complete=True), start=False)
             for bucket in self._proxy.take_buckets():
                 try:
-                    # An idle peer does not start the analyst, because the analyst doubles the peer's memory usage.
+                    # Do not start the analyst until there is traffic, because it doubles this node's memory usage.
                     if self._analyst.is_started or _has_traffic(bucket):
                         self._analyst.send(TrafficUpdate(bucket))
                     self._health.on_bucket(bucket)
@@ -80,7 +86,7 @@ class AnalyticsFeed:
         return self._analyst.dropped + self._proxy.dropped_buckets
 
     def on_event(self, event: Event) -> None:
-        """Forward a cluster event. Events about the runs of other nodes are left to those nodes."""
+        """Forward a cluster event to the health score and the analyst. Ignore the events of other nodes' runs."""
         self._health.on_event(event)
         if event.type is EventType.RUN_STATUS:
             if event.node == self._node:
@@ -104,7 +110,10 @@ class AnalyticsFeed:
         self._analyst.send(FaultUpdate((replace(self._active_faults.pop(run), end=ended_at),)), start=False)
 
     def _end_missed_faults(self) -> None:
-        """End the faults of runs whose final event was missed because this peer caught up from a Raft snapshot."""
+        """End the faults of runs that ended without this node seeing the event.
+
+        A node misses events when it catches up from a Raft snapshot instead of the log.
+        """
         for run in list(self._active_faults):
             ended_at = self.run_ended_at(run)
             if ended_at is not None:

@@ -1,7 +1,8 @@
 """The backend of the HTTP API: a facade that delegates each operation to a component of the peer.
 
-A *task* is an accepted experiment, and a *halt* is an emergency stop. The *analyst* is the child process that records
-metrics and detects anomalies.
+A *peer* is a running raftchaos instance. The cluster state records each peer as a *node*. A *task* is an accepted
+experiment, and a *halt* is an emergency stop. The *analyst* is the child process that records metrics and detects
+anomalies.
 """
 
 from __future__ import annotations
@@ -76,11 +77,14 @@ class PeerBackend:
     identity: PeerIdentity | None
     """The peer's TLS credentials, or None with `--insecure`."""
     lease: Lease
+    """This peer's time-limited permission to keep faults active. It is renewed when the leader answers a ping."""
     drift_checker: DriftChecker
     records: ReportStore
+    """The stored data from which reports are built."""
 
     def __post_init__(self) -> None:
-        # These members of `PeerServices` are plain values, or are delegated unchanged.
+        # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share
+        # one call.
         self.name = self.peer.name
         self.cluster = self.replica.config.cluster_id
         self.insecure = self.identity is None
@@ -109,7 +113,7 @@ class PeerBackend:
 
     @property
     def analytics(self) -> AnalystReport:
-        """The analyst's last report, for the metrics."""
+        """The analyst's latest report for the metrics, with the number of messages dropped from its queue added."""
         report = self.analyst.report
         return replace(report, dropped_events={**report.dropped_events, "queue": self.analytics_feed.dropped})
 
@@ -135,8 +139,9 @@ class PeerBackend:
 
     @property
     def last_confirmed_at(self) -> float:
-        """The Unix time of the latest ping that a leader has answered, or 0 if there is none."""
+        """The Unix time at which this peer sent the latest ping that a leader answered, or 0 if there is none."""
         clock = self.peer.clock
+        # The lease ends `LEASE_SECONDS` after that ping was sent. `lease.end` is in seconds since boot.
         ping_sent_at = self.lease.end - limits.LEASE_SECONDS
         return clock.wall() - clock.boot() + ping_sent_at if self.lease.end else 0.0
 
@@ -160,7 +165,7 @@ class PeerBackend:
         return self.executor.unsupported
 
     def local_halts(self) -> Sequence[HaltRecord]:
-        """Return the halts that this peer obeys but that are not in the log yet."""
+        """Return the halts that are in effect on this peer but are not yet committed to the Raft log."""
         return self.halts.uncommitted
 
     async def read_barrier(self) -> int:
@@ -181,7 +186,9 @@ class PeerBackend:
         return await resolve_pods(orchestration, self.state.nodes)
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
-        """Dry-run a task on its target nodes, and return the actions of each step.
+        """Dry-run a task on its target nodes, and return the actions that each step would take.
+
+        The result is empty if the task is already accepted, or if its submission will be refused anyway.
 
         Raises:
             Refused: If the nodes cannot run the task.
@@ -191,11 +198,14 @@ class PeerBackend:
         pod_nodes = [node for step in orchestration.steps for node in step.nodes]
         await self.capability_checker.wait_until_healthy(pod_nodes or orchestration.targets.names)
         admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
+        # If the only problem is that nodes lack capabilities, do the dry run anyway, because it gives a detailed
+        # reason.
         if admission.task is None or (admission.refusals and not admission.only_lacks_capabilities):
             return ()  # The submission itself will be refused.
         try:
             return await self.capability_checker.check(orchestration, admission.task.targets)
-        # The request may be a retry, and this peer may not have learned yet that the first attempt was accepted.
+        # This request may be a retry of a submission that the cluster has already accepted. Catch up with the log, and
+        # ignore the refusal if that is the case.
         except Refused:
             await self.read_barrier()
             if not self._is_accepted(task):
@@ -215,7 +225,7 @@ class PeerBackend:
         return outcome
 
     async def join(self, body: JoinBody) -> JoinAnswer:
-        """Admit a new peer, and return the cluster's members and the peer's certificate."""
+        """Admit a new peer, and return the cluster's members and the new peer's certificate."""
         public_key_hash = self.access.validate_join(body)
         if body.name not in self.replica.members:
             check_reachable(body.raft_address, self.replica.members.values())
@@ -227,7 +237,11 @@ class PeerBackend:
         return JoinAnswer(self.cluster, members, certificate, authorities)
 
     async def resume(self, halts: Sequence[str] | None) -> Sequence[str]:
-        """Lift these halts, or all if None, and return their IDs. Raises `NotFound` for an unknown halt."""
+        """Lift the given halts, or all halts if `halts` is None, and return the IDs of the lifted ones.
+
+        Raises:
+            NotFound: If a halt is unknown.
+        """
         active_ids = {*self.state.halts, *(halt.id for halt in self.halts.uncommitted)}
         ids_to_lift = sorted(active_ids) if halts is None else sorted(set(halts))
         unknown_ids = [halt for halt in ids_to_lift if halt not in active_ids]
@@ -240,5 +254,5 @@ class PeerBackend:
     # ---- Proxies
 
     async def add_proxy(self, name: str, listen: str, upstream: str, *files: str, cluster: str = "") -> ProxyRecord:
-        """Add a proxy to this node and return its record."""
+        """Add a proxy to this node and return its record. `files` holds the proxy's TLS settings."""
         return (await self.proxy_manager.add(name, listen, upstream, *files, cluster=cluster)).to_record()

@@ -1,10 +1,12 @@
 """Builds the components that affect other programs: the proxies, the fault executor, and the reaper.
 
-The *reaper* is the watchdog process that reverts all faults if the main process dies. The *lease* is the time until
-which this node may keep faults active. Lease renewals are forwarded to the proxy process, which enforces the lease's
-expiry by itself.
+A *peer* is a running raftchaos instance. Its proxies run in a child process, the *proxy process*. The *reaper* is the
+watchdog process that reverts all faults if the peer's main process dies.
 
-The *agent* decides which faults should be active on this node. *Toxics* are proxy faults that clients create through
+The *lease* is the peer's time-limited permission to keep faults active. Lease renewals are forwarded to the proxy
+process, which enforces the lease's expiry by itself.
+
+The *agent* decides which faults should be active on this peer. *Toxics* are proxy faults that clients create through
 the toxiproxy-compatible API.
 """
 
@@ -47,7 +49,11 @@ class DataPlane:
         raise_if_halted: Callable[[], None],
         proxies_changed: Callable[[], None],
     ) -> None:
-        """Create the components. `agent` is a getter, because the agent is created later.
+        """Create the components.
+
+        Args:
+            agent: Returns the agent. This is a function because the agent is created after these components.
+            raise_if_halted: Raises an exception while an emergency stop is in effect.
 
         Raises:
             DataCorrupt: If the undo journal, which records how to revert faults, is damaged.
@@ -104,7 +110,7 @@ class ProxyLeaseListener:
         self._proxy = proxy
 
     def on_renewed(self, end: float, epoch: int) -> None:
-        """Send the new end of the lease to the proxy process."""
+        """Send the lease's new end time to the proxy process. `epoch`, which identifies the lease, is not needed."""
         self._proxy.set_lease(end)
 
     def on_lapsed(self, epoch: int) -> None:

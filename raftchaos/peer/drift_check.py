@@ -1,8 +1,13 @@
 """Drift detection: periodically compares the faults found on the machine with the undo journal.
 
-The *undo journal* records how to revert each injected fault. A *mismatch* is a fault on which the machine and the
-journal disagree. An *orphan* is an active fault that has no journal record. A task's fault is also an orphan while the
-node has no *lease*, the leader's time-limited permission to keep faults active. The results are used only for metrics.
+The *undo journal* records how to revert each injected fault. A scan finds two kinds of discrepancy, both of which are
+used only for metrics:
+
+- A *mismatch* is a fault on which the machine and the journal disagree.
+- An *orphan* is a fault that is active although it should not be. Either it has no journal record, or it belongs to a
+  *task* (an accepted experiment) and this node has no lease.
+
+The *lease* is a time-limited permission to keep faults active, which the cluster's leader grants to each node.
 """
 
 from __future__ import annotations
@@ -25,9 +30,9 @@ _KeysByFaultType = dict[str, set[_FaultKey]]
 class DriftChecker:
     """Scans the machine for faults, and keeps the latest result.
 
-    A full scan takes about 0.1 s of CPU time, so only the fault types in use are scanned often. A discrepancy counts
-    once two consecutive scans have found it, because the machine and the journal differ briefly whenever a fault is
-    injected or reverted.
+    A full scan takes about 0.1 s of CPU time, so most scans cover only the fault types in use. A discrepancy is
+    reported only after two consecutive scans have found it, because the machine and the journal differ briefly whenever
+    a fault is injected or reverted.
     """
 
     def __init__(self, executor: FaultExecutor, has_lease: Callable[[], bool]) -> None:
@@ -46,6 +51,7 @@ class DriftChecker:
         while True:
             types = self._types_in_use()
             if types is None or seconds_since_full_scan >= _FULL_SCAN_INTERVAL_SECONDS:
+                # `effects=False` skips the counters of what each fault has done.
                 self.record_scan(await self._executor.inventory(effects=False))
                 seconds_since_full_scan = 0.0
             elif types | self._faults_by_type.keys():
@@ -55,22 +61,28 @@ class DriftChecker:
             seconds_since_full_scan += limits.DRIFT_CHECK_INTERVAL
 
     def _types_in_use(self) -> frozenset[str] | None:
-        """Return the fault types in use, or None if an earlier start of the peer left faults behind."""
+        """Return the fault types in use, or None if they are unknown.
+
+        They are unknown if the journal has an unfinished *run* (one step of a task) that this process did not start.
+        Such a run was left behind before raftchaos restarted.
+        """
         injections_by_run = [self._executor.injections(run) for run in self._executor.unfinished_runs()]
         if not all(injections_by_run):
             return None
-        return frozenset(fault for injections in injections_by_run for fault, _ in injections)
+        return frozenset(fault_type for injections in injections_by_run for fault_type, _ in injections)
 
     def record_scan(self, faults: tuple[ObservedFault, ...], types: frozenset[str] | None = None) -> None:
-        """Record the faults found by a scan of these types, or of all types if `types` is None."""
+        """Record the faults found by a scan. `types` holds the scanned fault types, or is None for a full scan."""
         faults_by_type: dict[str, list[ObservedFault]] = {}
         for fault in faults:
+            # `fault.fault` is the fault's type.
             faults_by_type.setdefault(fault.fault, []).append(fault)
         has_lease = self._has_lease()
         confirmed_mismatches = set[_FaultKey]()
         confirmed_orphans = set[_FaultKey]()
         scanned_types = (self._faults_by_type.keys() | faults_by_type.keys()) if types is None else types
         for fault_type in scanned_types:
+            # `fault.mark` is the kind of disagreement with the journal, such as "missing".
             current_mismatches = {
                 (fault.run, fault.target, fault.mark)
                 for fault in faults_by_type.get(fault_type, ())
@@ -94,11 +106,17 @@ class DriftChecker:
 def _matches_journal(fault: ObservedFault) -> bool:
     """Return whether a fault agrees with the journal.
 
-    `mark` names the kind of disagreement and is empty if there is none. A dormant fault is switched off on purpose.
+    `mark` is empty if the machine and the journal agree that the fault is active. It is `DORMANT` if the fault is
+    intermittent and currently switched off on purpose.
     """
     return fault.mark in ("", ObservedFault.DORMANT)
 
 
 def _is_orphan(fault: ObservedFault, has_lease: bool) -> bool:
+    """Return whether a fault is an orphan.
+
+    `LEFT_OVER` marks a fault that is on the machine but not in the journal. `fault.journal` says whether the journal
+    lists the fault.
+    """
     is_active = fault.mark in ("", ObservedFault.LEFT_OVER)
     return is_active and (not fault.journal or (fault.origin == "task" and not has_lease))

@@ -1,4 +1,7 @@
-"""Scatter-gather queries to other peers, sent through their HTTP API with this peer's certificate."""
+"""Scatter-gather queries to other peers, sent through their HTTP API with this peer's certificate.
+
+A *peer* is a running raftchaos instance. The cluster state records each peer as a *node*, with its name and address.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,8 @@ from raftchaos.http_server.fair_queue import SlotPool
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.peer.security.identity import PeerIdentity
 
-MAX_REASON_LENGTH = 200  # Bounded because the text may come from the other peer.
+# A failure reason is truncated to this length, because its text may come from another peer.
+MAX_REASON_LENGTH = 200
 
 
 class PeerFanout:
@@ -30,7 +34,11 @@ class PeerFanout:
     async def query_all(
         self, path: str, query: Mapping[str, str], nodes: Collection[str] | None = None
     ) -> FanoutResult:
-        """Query these nodes, or all others, and return their responses and the reason for each missing one."""
+        """Send an analytics query to the named nodes, or to all other nodes if `nodes` is None.
+
+        Returns:
+            The body of each response and, for each node without a response, the reason.
+        """
         nodes_with_failed_last = sorted(
             self._peer.state.nodes.values(), key=lambda node: node.status is NodeStatus.FAILED
         )
@@ -46,7 +54,7 @@ class PeerFanout:
         )
 
     async def forward(self, node: str, method: str, target: str, body: bytes) -> bytes:
-        """Forward a request to one node and return the body of its response."""
+        """Forward a request to one node and return the body of its response. `target` is the path and query string."""
         address = self._peer.state.nodes[node].api_address
         async with Client([address], credentials=self._credentials(), timeout=limits.FANOUT_TIMEOUT) as client:
             return (await client.relay(method, target, body or None)).body

@@ -1,6 +1,7 @@
-"""Computes this node's health score in the main process, for the leader, the API and the metrics.
+"""Computes this node's health score, which is reported to the cluster's leader, in the API and in the metrics.
 
-A *run* is one step of an experiment on one node. A *traffic bucket* holds the proxies' statistics of one second.
+This code runs in the node's main process. A *run* is one step of an experiment on one node. A *traffic bucket* holds
+one second of the proxies' statistics.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class _Revert(NamedTuple):
     """A recent revert of a run's faults."""
 
     ended_at: float
-    """The time in seconds since boot."""
+    """The time at which the revert ended, in seconds since boot."""
     has_failed: bool
     """Whether at least one attempt failed."""
 
@@ -40,16 +41,21 @@ class _Revert(NamedTuple):
 class NodeHealth:
     """A health score that combines proxy traffic, machine load, and the success of recent reverts.
 
-    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. Two inputs come from the latest
-    report of the *analyst*, the child process that detects anomalies: the baseline latency, and the severity of the
-    worst anomaly that no fault explains. While the analyst is not running, the last baseline stays valid and the
+    The inputs are aggregated in *spans* of `limits.HEALTH_SAMPLE_SECONDS` seconds. The *analyst*, the child process
+    that detects anomalies, supplies two more inputs in its latest report: the baseline latency, and the severity of the
+    worst anomaly that no fault explains. While the analyst is not running, the last baseline remains in use and the
     severity is unknown.
     """
 
     def __init__(
         self, node: str, folder: Path, *, clock: Clock, analyst: AnalystProcess, reverting: Callable[[], Sequence[str]]
     ) -> None:
-        """Create the score. `reverting` returns the IDs of the runs whose revert has failed and is being retried."""
+        """Start tracking the health of a node.
+
+        Args:
+            folder: A directory on the disk whose utilization is measured.
+            reverting: Returns the IDs of the runs whose revert has failed and is being retried.
+        """
         self._node = node
         self._clock = clock
         self._analyst = analyst
@@ -66,7 +72,7 @@ class NodeHealth:
 
     @property
     def sample(self) -> HealthReading:
-        """The latest health sample for the leader."""
+        """The latest health sample, which this node reports to the leader."""
         return self._spans.reading
 
     def score(self, *, unexplained: bool = False) -> HealthScore | None:
@@ -128,6 +134,9 @@ class NodeHealth:
         return max(utilization[name] for name in ("cpu_percent", "memory_percent", "disk_percent")) / 100
 
     def _non_traffic_inputs(self) -> dict[str, float]:
+        """Return the inputs that do not come from proxy traffic. `revert` is the fraction of recent reverts that
+        failed.
+        """
         failed_count = sum(1 for _, has_failed in self._reverts if has_failed) + len(self._retried_reverts)
         revert_count = len(self._reverts) + len(self._retried_reverts)
         return {

@@ -16,9 +16,12 @@ _RETRY_INTERVAL_SECONDS: Final = 0.2
 
 
 async def startup_message(services: PeerServices, settings: PeerSettings) -> str:
-    """Return the command with which other peers can join, once the cluster can create a join token.
+    """Return the startup message, which normally shows the command with which other peers can join.
 
-    A peer that listens only on loopback lists its proxies instead, because its user is unlikely to want a cluster.
+    That command contains a join token, so this function waits until the cluster is able to create one.
+
+    If the peer's address is a loopback address, its user is unlikely to want a cluster. The message then lists the
+    peer's proxies instead.
     """
     address = advertised_address(settings.listen, settings.advertise)
     if is_loopback(parse_address(address, what="the address of this peer")[0]):
@@ -27,6 +30,7 @@ async def startup_message(services: PeerServices, settings: PeerSettings) -> str
         return f"\nready: {proxies}console: `raftchaos console{peer_option}`\n"
     while True:
         try:
+            # `False` means that the token is not limited to a single use.
             join_token = await services.access.create_join_token(limits.JOIN_TOKEN_LIFETIME, False)
             break
         except (NoQuorum, OutcomeUnknown, Refused):

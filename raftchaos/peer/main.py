@@ -30,7 +30,7 @@ from raftchaos.peer.shutdown import await_unwrapped
 from raftchaos.peer.wiring import Peer
 from raftchaos.subprocesses.spawn import new_event_loop
 
-# Enough for the connection limits of all three HTTP ports and all nodes.
+# Enough for the maximum number of connections on all three HTTP ports, plus the connections to all other peers.
 _MIN_FILE_DESCRIPTORS: Final = 4_096
 
 # Collect garbage less often than by default. A burst of requests creates thousands of objects, but reference counting
@@ -46,14 +46,16 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
     """Run a peer until SIGTERM or SIGINT.
 
     Args:
-        token_text: A join token from the environment, or empty.
-        eager: Whether to start the child processes that validate documents and run probes now instead of on demand.
+        token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
+        eager: Whether to start the child processes for document validation and for probes immediately. By default, they
+            start on demand.
 
     Raises:
         RaftchaosError: If an error stops the peer.
     """
     if eager:
         validator_pool.prepare()
+    # Register the fault types of installed plugins.
     packages.load()
     _raise_descriptor_limit()
     if settings.insecure:
@@ -65,7 +67,9 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
 
 
 def _raise_descriptor_limit() -> None:
-    """Raise the open-file limit, often 1024, so that busy ports leave descriptors for Raft and for files."""
+    """Raise the open-file limit, often 1024, so that HTTP clients cannot use up the descriptors that Raft and files
+    need.
+    """
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft_limit < _MIN_FILE_DESCRIPTORS:
         resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard_limit, _MIN_FILE_DESCRIPTORS), hard_limit))
@@ -80,16 +84,17 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
     _install_signal_handlers(stop_requested)
     clock = SystemClock()
     try:
-        identity = directory.begin_incarnation(settings.name, clock)
+        # Record this start of the peer in the data directory.
+        stored_identity = directory.begin_incarnation(settings.name, clock)
         tls_identity = None
         if not settings.insecure:
-            tls_identity = PeerIdentity(settings, directory.path, identity.directory_id, clock, token_text)
-        machine = ReplicatedState()
-        log_clock = LogClock(clock, machine)
+            tls_identity = PeerIdentity(settings, directory.path, stored_identity.directory_id, clock, token_text)
+        state_machine = ReplicatedState()
+        log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
-            stop_requested, open_replica(settings, directory, machine, tls_identity, log_clock)
+            stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
         )
-        peer = Peer(settings, directory, replica, machine, clock, log_clock, tls_identity)
+        peer = Peer(settings, directory, replica, state_machine, clock, log_clock, tls_identity)
         if eager:
             peer.monitoring.probes.prestart()
         await _serve(settings, peer, stop_requested)
@@ -132,6 +137,7 @@ async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Eve
     try:
         await _run_unless_stopped(stop_requested, peer.start())
     except BaseException:
+        # Stop the proxy process only if this process started it. One that was already running keeps relaying.
         await peer.close(with_proxies=peer.started_proxy_process)
         raise
     gc.collect()
@@ -143,9 +149,11 @@ async def _serve(settings: PeerSettings, peer: Peer, stop_requested: asyncio.Eve
     try:
         await peer.shutdown_monitor.wait(peer_task, stop_requested)
     except RaftchaosError:
+        # An anticipated error is not a crash, so the proxies are stopped as in a normal shutdown.
         raise
     except BaseException:
-        has_crashed = True  # As after SIGKILL, the reaper reverts the faults and the proxies keep relaying.
+        # Treat this like SIGKILL: the reaper reverts the faults, and the proxies keep relaying.
+        has_crashed = True
         raise
     finally:
         try:

@@ -1,8 +1,8 @@
-"""Bootstraps a peer's Raft replica: by reopening its data directory, joining a cluster, or founding one.
+"""Bootstraps a peer's Raft replica by reopening its data directory, joining a cluster, or founding one.
 
 A member of a cluster is either a *voter*, which takes part in elections, or an *observer*, which only receives the log.
-The *registry* is the list of nodes in the replicated state. An *incarnation* is a number that identifies one start of a
-peer, and grows with each start.
+The *registry* is the part of the replicated state that has one record, a *node*, for each peer. An *incarnation* is a
+number that identifies one start of a peer, and grows with each start.
 """
 
 from __future__ import annotations
@@ -44,24 +44,33 @@ LOGGER = logging.getLogger(__name__)
 
 
 class PeerReplica(Replica):
-    """A Raft replica that also uses the node registry.
+    """A Raft replica with additional checks that are based on the registry.
 
-    It detects a data directory that was replaced by an older copy, rejects commands that a node is too old to support,
-    and measures commit latency.
+    The replica detects when its data directory has been replaced by an older copy. It refuses to propose a command if
+    any peer runs a raftchaos version that is too old for that command. It also measures commit latency.
     """
 
     nodes: Callable[[], Mapping[str, Node]] = staticmethod(dict)
-    """Returns the node registry. It is empty until the peer's components have been connected."""
+    """Returns the registry. The default returns an empty dict, and is replaced when the peer's components are wired up.
+    """
 
     def on_peer_connected(self, peer: str) -> None:
-        """Send a peer its registered incarnation, so that the peer can detect outdated data on its own disk."""
+        """Tell the connected peer which incarnation the registry records for it.
+
+        That peer can then detect whether its own data directory is outdated.
+        """
         node = self.nodes().get(peer)
         if node is not None:
             message = {"type": "last_start", "directory": node.data_directory_id, "incarnation": node.incarnation}
             self.network.send(peer, message)
 
     def on_peer_message(self, peer: str, message: dict[str, Any]) -> None:
-        """Start a recovery if another peer knows a later incarnation of this peer than the data directory does."""
+        """Handle a message from another peer.
+
+        A `last_start` message holds this peer's incarnation according to the sender's registry. If the data directory
+        has no record of that incarnation, the directory is an outdated copy. The replica then starts a *recovery*: it
+        stops voting until it has caught up.
+        """
         if message["type"] != "last_start":
             super().on_peer_message(peer, message)
             return
@@ -70,14 +79,15 @@ class PeerReplica(Replica):
         is_unknown_start = (
             registered_incarnation > config.previous_incarnation and registered_incarnation != config.incarnation
         )
-        # After a recovery, a lagging peer may still report the start that this directory has no record of.
+        # Do not start a second recovery. After the first, a peer whose registry lags may still report the same
+        # incarnation.
         if is_unknown_start and message["directory"] == config.directory_id and not self.node.recovery.has_recovered:
             self.report_data_loss(f"{peer} knows of a later incarnation of this peer than the data directory records")
 
     async def propose(
         self, request_id: str, command: bytes, *, timeout: float = limits.WRITE_TIMEOUT
     ) -> ProposalResult:
-        """Propose a command and wait for its outcome. Raises `Refused` if a node is too old to support it."""
+        """Propose a command and wait for its outcome. Raises `Refused` if any peer's version is too old for it."""
         version_gate.check(command, self.nodes())
         started_at = time.perf_counter()
         outcome = await super().propose(request_id, command, timeout=timeout)
@@ -87,7 +97,7 @@ class PeerReplica(Replica):
     def propose_as_leader(self, request_id: str, command: bytes, term: int) -> bool:
         """Propose a command without waiting, and return whether it was proposed.
 
-        A command that some node is too old to support is not proposed.
+        The command is not proposed if any peer's version is too old for it.
         """
         try:
             version_gate.check(command, self.nodes())
@@ -98,7 +108,7 @@ class PeerReplica(Replica):
 
 
 def advertised_address(address: str, host: str | None) -> str:
-    """Return the address under which other peers reach a listener: `address`, with `host` substituted if given."""
+    """Return the address that other peers should connect to: `address`, with its host replaced by `host` if given."""
     listen_host, port = parse_address(address, what="an address")
     return format_address(host or listen_host, port)
 
@@ -110,7 +120,9 @@ async def open_replica(
     tls_identity: PeerIdentity | None,
     clock: Clock | None = None,
 ) -> PeerReplica:
-    """Open or create the replica, without starting it. `clock` timestamps the entries that it appends as leader.
+    """Open or create the replica, without starting it.
+
+    `clock` provides the timestamps of the log entries that the replica appends as leader.
 
     Raises:
         RaftchaosError: If the replica cannot be opened, or the cluster cannot be joined.
@@ -140,11 +152,13 @@ async def open_replica(
             "an observer cannot create a cluster", hint="name a peer of an existing cluster with --join HOST:PORT"
         )
     else:
-        cluster = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
+        cluster_id = directory.adopt_cluster(uuid.uuid4().hex, founds=True).cluster
         if tls_identity is not None:
-            tls_identity.create_cluster_credentials(cluster)
-        replica = PeerReplica.create(_replica_config(settings, directory, cluster, tls_identity), machine, clock=clock)
-        LOGGER.info("founded the cluster %s", cluster)
+            tls_identity.create_cluster_credentials(cluster_id)
+        replica = PeerReplica.create(
+            _replica_config(settings, directory, cluster_id, tls_identity), machine, clock=clock
+        )
+        LOGGER.info("founded the cluster %s", cluster_id)
     directory.mark_raft_files_created()
     return replica
 
@@ -152,9 +166,10 @@ async def open_replica(
 async def wait_for_membership(
     settings: PeerSettings, directory: DataDirectory, replica: PeerReplica, tls_identity: PeerIdentity | None
 ) -> None:
-    """Wait until this peer is a voter or an observer. A new peer repeats its join request meanwhile.
+    """Wait until this peer is a voter or an observer.
 
-    The repetition is needed because the leader may have changed.
+    While it waits, a new peer repeats its join request, because the leader that received the request may have been
+    replaced.
 
     Raises:
         NoQuorum: If a new peer is not admitted within `_JOIN_TIMEOUT_SECONDS`.
@@ -189,8 +204,8 @@ async def wait_for_membership(
 def is_admitted(replica: PeerReplica, identity: StoredIdentity) -> bool:
     """Return whether this peer is a member.
 
-    A new peer first replays the old log, in which another peer may have had the same name. Its membership therefore
-    counts only once the registry contains its own data directory ID.
+    A new peer first replays the cluster's log, which may mention a former member with the same name. The new peer
+    therefore counts as a member only once the registry records its data directory ID under that name.
     """
     if identity.was_admitted:  # The peer has been a member before, or founded the cluster.
         return replica.is_member
@@ -209,7 +224,10 @@ def removed_error(name: str) -> Refused:
 
 
 def _check_removed(replica: PeerReplica) -> None:
-    """Raise `Refused` if both this peer's log and a majority of voters say that it is not a member."""
+    """Raise `Refused` if both this peer's log and a majority of the other voters say that this peer is not a member.
+
+    `replica.refused` is true if that majority rejects this peer's connections.
+    """
     if not replica.is_member and replica.refused:
         raise removed_error(replica.name)
 
@@ -217,13 +235,14 @@ def _check_removed(replica: PeerReplica) -> None:
 async def _request_join(
     settings: PeerSettings, identity: StoredIdentity, tls_identity: PeerIdentity | None
 ) -> JoinAnswer:
-    """Send a join request and return the response. With `tls_identity`, also install the certificate in the response.
+    """Send a join request and return the response. With TLS, also install the certificate that the response contains.
 
     Raises:
-        Refused: If there is no join token and the address is on another machine.
+        Refused: If there is no join token and the `--join` address is on another machine.
     """
     assert settings.join is not None
     needs_certificate = tls_identity is not None and not tls_identity.uses_external_ca
+    # `request` is the certificate signing request.
     body = JoinBody(
         name=settings.name,
         directory=identity.directory_id,
@@ -243,7 +262,8 @@ async def _request_join(
             settings.join, token, body, now=tls_identity.now(), trusted=tls_identity.external_authorities()
         )
     else:
-        # Without a token, only the Unix socket is safe, because another user's program may have taken the TCP port.
+        # Without a token, connect through the other peer's Unix socket. Its TCP port is not safe, because another
+        # user's program may be listening there.
         credentials = Credentials(socket=await _find_socket(settings.join))
         async with Client([settings.join], credentials=credentials) as client:
             answer = await client.join(body)
@@ -252,7 +272,9 @@ async def _request_join(
 
 
 async def _find_socket(address: str) -> Path:
-    """Return the Unix socket of the peer that the current user runs at a local address. Wait for that peer to start.
+    """Wait for a local peer to start, and return the path of its Unix socket.
+
+    The peer must listen at `address` and run as the current OS user.
 
     Raises:
         Refused: If the address belongs to another machine.
@@ -274,7 +296,8 @@ async def _find_socket(address: str) -> Path:
 def _check_ports(settings: PeerSettings, *, check_proxies: bool) -> None:
     """Raise `HostEnvironmentError` if a port is unavailable. Call this before joining or founding a cluster.
 
-    Pass `check_proxies=False` on a restart, when a surviving proxy process may still hold the ports of the proxies.
+    Pass `check_proxies=False` on a restart, because the proxy process from before the restart may still be running and
+    holding the proxies' ports.
     """
     other_addresses = [listen for _, listen, *_ in settings.proxies] if check_proxies else []
     if settings.toxiproxy_listen is not None:

@@ -1,4 +1,8 @@
-"""Reverts the Kubernetes faults that a lost node has left behind, such as scaled Deployments or cordoned nodes."""
+"""Reverts the Kubernetes faults that a lost raftchaos node has left behind.
+
+Examples are a scaled Deployment and a cordoned Kubernetes node. Elsewhere in this module, a *node* is a member of the
+raftchaos cluster. A node is *lost* if the cluster has marked it as failed or has removed it.
+"""
 
 from __future__ import annotations
 
@@ -22,24 +26,25 @@ async def revert_for_lost_nodes(
 ) -> None:
     """Revert the faults of lost nodes until cancelled.
 
-    Every peer in Kubernetes runs this, but only the active peer whose name sorts first acts.
+    Every node that runs in Kubernetes calls this function, but only one of them reverts faults: the active node whose
+    name sorts first.
 
     Args:
-        name: The name of this peer.
-        nodes: Returns the cluster's nodes by name. A node is marked as failed only after its own deadline for reverting
-            its faults has passed.
+        name: The name of this node.
+        nodes: Returns the cluster's nodes by name. The cluster marks a node as failed only after the deadline by which
+            that node should have reverted its own faults.
         has_lease: Returns whether this node holds a lease, which proves recent contact with the leader. Without a
-            lease, `nodes` may be outdated, and a node that seems lost may have returned with new faults.
+            lease, `nodes` may be outdated, and a node that seems lost may have rejoined and injected new faults.
     """
     while True:
         await asyncio.sleep(_POLL_INTERVAL_SECONDS)
         if not has_lease():
             continue
         registry = nodes()
-        candidates = (
+        active_kubernetes_members = (
             node for node in registry.values() if node.status is NodeStatus.ACTIVE and NODE_LABEL in node.labels
         )
-        if name != min((node.name for node in candidates), default=""):
+        if name != min((node.name for node in active_kubernetes_members), default=""):
             continue
         live_nodes = {node_name for node_name, node in registry.items() if node.status is not NodeStatus.FAILED}
         try:
@@ -53,4 +58,9 @@ async def revert_for_lost_nodes(
 
 
 def _revert(live_nodes: set[str]) -> dict[str, str]:
+    """Revert the faults of all nodes except `live_nodes`.
+
+    Returns:
+        An error message for each undo record, by the record's name. The message is empty if the revert succeeded.
+    """
     return remote_journal.revert_for_lost_nodes(Kubernetes(in_cluster_url()), lambda node: node not in live_nodes)
