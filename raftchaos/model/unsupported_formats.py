@@ -1,4 +1,4 @@
-"""Recognition of experiments of other tools that raftchaos can neither run nor import.
+"""Detection of experiment files that were written for other tools and that raftchaos can neither run nor import.
 
 The commands `raftchaos validate` and `raftchaos import` reject such a file, and refer the user to the table of
 equivalent raftchaos features in docs/migrating.md.
@@ -19,7 +19,7 @@ def unsupported_tool(document: Mapping[str, Any]) -> str | None:
     if api_version is not None:
         api_group = str(api_version).partition("/")[0]
         return _TOOLS_BY_API_GROUP.get(api_group)
-    # The journal of a Chaos Toolkit run holds its experiment in a field.
+    # The document may also be a Chaos Toolkit journal (the record of a run), which has the field `experiment`.
     for experiment in (document, document.get("experiment")):
         if isinstance(experiment, Mapping) and any(field in experiment for field in _CHAOS_TOOLKIT_FIELDS):
             return "Chaos Toolkit"

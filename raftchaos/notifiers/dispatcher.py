@@ -59,9 +59,11 @@ class NoticeDispatcher:
         self._unrecorded_ids: dict[str, None] = {}
         """The IDs of the notices that were delivered, but that the replicated state still lists as pending."""
         self._proposed_ids: list[str] = []
-        """The IDs in the last proposed command."""
+        """The notice IDs in the `NoticesDelivered` command that was last proposed to the Raft log."""
         self._proposed_at = float("-inf")
-        self._last_attempted_position = (0, 0)  # The log index and event number of the notice that was tried last.
+        # The `position` of the notice that was tried last: its log index, and its number among the events at that
+        # index.
+        self._last_attempted_position = (0, 0)
         self._backoff = Backoff(limits.NOTICE_RETRY_DELAY, _MAX_RETRY_DELAY_SECONDS)
         replicated.on_applied(self._wake.set)
         replicated.on_change(self._wake.set)
@@ -78,7 +80,7 @@ class NoticeDispatcher:
                 await self._wait_for_work()
 
     async def _wait_for_work(self) -> None:
-        """Wait for a change of state, or until an unconfirmed command should be proposed again."""
+        """Wait for a change of state, or until it is time to propose the unrecorded deliveries again."""
         try:
             async with asyncio.timeout(limits.PROPOSAL_RETRY_DELAY if self._unrecorded_ids else None):
                 await self._wake.wait()
@@ -120,10 +122,10 @@ class NoticeDispatcher:
             self._meter.notified(self._notifier.type, "sent")
 
     def _record_deliveries(self, *, has_more: bool) -> None:
-        """Propose a command that records the delivered notices.
+        """Propose a Raft command that records the delivered notices.
 
-        `has_more` says whether further notices are waiting to be sent. If so, or if the same command was already
-        proposed, the proposal is rate-limited. Otherwise it is made immediately.
+        `has_more` says whether further notices are waiting to be sent. The proposal is rate-limited if `has_more` is
+        true, or if the same command was already proposed. Otherwise, it is made immediately.
         """
         if not self._unrecorded_ids:
             return

@@ -1,8 +1,8 @@
 """Makes a single attempt to deliver a notice to a receiver, which is a webhook or Slack.
 
-A *notice* reports an event such as the end of an experiment. The request is sent as an `http` *probe*, the mechanism
-that also checks services during experiments. Probes run in a sandboxed process, so the receiver's untrusted response is
-parsed there.
+A *notice* reports an event such as the end of an experiment. The request is sent as a *probe* of the type `http`.
+Probes normally check services during experiments. They are reused here because they run in a sandboxed process, so the
+receiver's untrusted response is parsed in the sandbox.
 """
 
 from __future__ import annotations
@@ -44,7 +44,10 @@ RunProbe = Callable[[ResolvedProbe], Awaitable[ProbeFailure | None]]
 
 
 class DeliveryError(Exception):
-    """The receiver did not confirm a delivery, but may still have got the notice. The message contains no secret."""
+    """The receiver did not confirm a delivery, although it may have received the notice.
+
+    The exception's message never contains a secret.
+    """
 
 
 class Notifier:
@@ -76,6 +79,7 @@ class Notifier:
         Raises:
             DeliveryError: The receiver did not respond with a 2xx status in time.
         """
+        # `OBSERVED` means that the faults took effect, but the experiment did not check the service's health.
         if self._only_failures and notice.verdict in (Verdict.PASSED, Verdict.OBSERVED):
             return
         headers = {
@@ -108,18 +112,20 @@ def _proxy_for(url: str) -> str:
 
 def _read_secret(settings: NotifierSettings) -> bytes:
     path = absolute_path(settings.file)
-    subject = f"the notifier {settings.name}"
+    notifier_description = f"the notifier {settings.name}"
     check_private_file(path)
     try:
         secret = read_regular_file(path, _MAX_SECRET_BYTES + 1).strip()
     except OSError as error:
-        raise HostEnvironmentError(f"cannot read the secret of {subject} in {path}: {error.strerror}") from None
+        raise HostEnvironmentError(
+            f"cannot read the secret of {notifier_description} in {path}: {error.strerror}"
+        ) from None
     if settings.type == SLACK:
         if not secret.isascii() or not is_secure_url(secret.decode("ascii", "replace")):
-            raise HostEnvironmentError(f"found no valid URL for {subject} in {path}, expected {URL_RULE}")
+            raise HostEnvironmentError(f"found no valid URL for {notifier_description} in {path}, expected {URL_RULE}")
     elif not _MIN_SECRET_BYTES <= len(secret) <= _MAX_SECRET_BYTES:
         raise HostEnvironmentError(
-            f"the secret of {subject} in {path} has {len(secret)} bytes, "
+            f"the secret of {notifier_description} in {path} has {len(secret)} bytes, "
             f"expected {_MIN_SECRET_BYTES} to {_MAX_SECRET_BYTES}",
             hint="`openssl rand -hex 32` generates a suitable secret",
         )

@@ -1,10 +1,11 @@
 """The bodies and the signature of notification requests.
 
-A *notice* reports one of three events: a *task* (an accepted experiment) has ended, the fault of a *run* (one step of a
-task on one node) could not be reverted, or the cluster was *halted* (stopped in an emergency).
+A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A *notice* reports
+one of three events: a task has ended, a run's fault could not be reverted, or the cluster was *halted* (stopped in an
+emergency).
 
-A notice produces the same body on every attempt and on every leader of the same release. Only the signature's
-timestamp differs.
+Every attempt to deliver a notice sends the same body, even after a change of Raft leader, provided that both leaders
+run the same raftchaos version. Only the signature changes, because it includes a timestamp.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ def webhook_body(cluster: str, notice: Notice) -> bytes:
         "status": notice.status,
         "verdict": notice.verdict,
         "reason": notice.reason or describe_explanation(notice.explanation),
+        # An `Abridged` reason is a shortened replacement for another reason. Report the code of the original.
         "reasonCodes": [
             reason.original_code if isinstance(reason, Abridged) else reason.code
             for reason in notice.explanation.reasons

@@ -1,6 +1,7 @@
-"""Detection of clustered dependencies: Kafka, Redis Cluster and Redis Sentinel.
+"""Detection of clustered servers among the dependencies of the user's service: Kafka, Redis Cluster, Redis Sentinel.
 
-These servers announce the addresses of other servers to their clients, so the clients would bypass a single proxy.
+These servers announce the addresses of other servers to their clients. The clients then connect to those addresses
+directly, and so would bypass a single proxy in front of the first server.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ _COMMON_REDIS_PORTS: Final = (*range(6379, 6400), *range(7000, 7010))
 _REDIS_INFO_COMMAND: Final = b"*2\r\n$4\r\nINFO\r\n$6\r\nserver\r\n"
 _REDIS_CLUSTER_MODES: Final = {b"cluster": "Redis Cluster", b"sentinel": "Redis Sentinel"}
 _EXTRA_KAFKA_PORTS: Final = (19092, 29092)
-"""The ports that typical Compose files use for additional Kafka listeners."""
+"""The ports that typical Docker Compose files use for additional Kafka listeners."""
 _CLUSTER_KINDS_BY_PORT: Final = {9092: "Kafka", 26379: "Redis Sentinel"}
-"""The clusters that are recognized by port alone, because a server may not respond without a password."""
+"""The kinds of cluster that are recognized by port alone, because querying the server might require a password."""
 
 
 async def detect_clusters(addresses: Iterable[str]) -> dict[str, str]:
@@ -34,15 +35,15 @@ async def detect_clusters(addresses: Iterable[str]) -> dict[str, str]:
 async def _detect_cluster_kind(address: str) -> str:
     """Return the kind of cluster at `address`, or an empty string if there is none.
 
-    Only servers that appear to be Redis are queried, because other servers would log an error.
+    The Redis command `INFO` is sent only to servers that appear to be Redis, because other servers would log an error.
     """
     host, port, is_https = parse_service(address)
     if is_https or port in _CLUSTER_KINDS_BY_PORT:
         return _CLUSTER_KINDS_BY_PORT.get(port, "")
-    service = await asyncio.to_thread(service_at, host, port)
-    if service == "Kafka" or "kafka" in host or (not service and port in _EXTRA_KAFKA_PORTS):
+    server_kind = await asyncio.to_thread(service_at, host, port)
+    if server_kind == "Kafka" or "kafka" in host or (not server_kind and port in _EXTRA_KAFKA_PORTS):
         return "Kafka"
-    if service == "Redis" or (not service and port in _COMMON_REDIS_PORTS):
+    if server_kind == "Redis" or (not server_kind and port in _COMMON_REDIS_PORTS):
         with contextlib.suppress(OSError, TimeoutError):
             async with asyncio.timeout(_TIMEOUT_SECONDS):
                 reader, writer = await asyncio.open_connection(host, port)

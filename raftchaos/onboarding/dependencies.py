@@ -1,4 +1,8 @@
-"""Discovery of a service's likely dependencies from the open TCP sockets of this machine."""
+"""Discovery of a service's likely dependencies from the open TCP sockets of this machine.
+
+*The service* is the user's program under test, and its *dependencies* are the servers that it connects to. A
+*well-known service* is a kind of server, such as Redis, that can be recognized by its port or program name.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +44,10 @@ _FIRST_EPHEMERAL_PORT: Final = 32_768
 """The start of the range from which the kernel assigns client ports."""
 
 _MIN_PROGRAM_NAME_LENGTH: Final = 4
-"""The shortest program name that is compared with service names. A shorter one could match by chance."""
+"""The minimum length of a program name that is compared with the names of well-known services.
+
+A shorter name could match by chance.
+"""
 # The ranks of suggested dependencies, most likely first.
 _RANK_USED_BY_SERVICE: Final = 0
 _RANK_WELL_KNOWN_IN_USE: Final = 1
@@ -68,12 +75,12 @@ class Socket(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """A server that the service may depend on."""
+    """A server on which the service might depend."""
 
     address: str
     """The server's HOST:PORT."""
     service: str = ""
-    """The kind of server, such as "Redis", as guessed from its port or program. It is empty if unknown."""
+    """The well-known service that the server appears to provide, such as "Redis", or empty if unknown."""
     used_by: str = ""
     """The name of a process that is connected to the server, or empty if none is visible to this user."""
     used_by_service: bool = False
@@ -105,7 +112,7 @@ def _normalize_address(address: tuple[str, int]) -> TcpAddress:
 
 
 def service_for_program(program: str) -> str:
-    """Return the service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
+    """Return the well-known service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
     program_name = program.lower()
     matches = (
         service
@@ -116,9 +123,9 @@ def service_for_program(program: str) -> str:
 
 
 def service_at(host: str, port: int) -> str:
-    """Guess the service at an address from its port, or else from the local program that listens there.
+    """Guess the well-known service at an address from its port, or else from the local program that listens there.
 
-    The result is empty if the service is unknown.
+    The result is empty if neither is recognized.
     """
     if port in SERVICES_BY_PORT or not _is_local_host(host):
         return SERVICES_BY_PORT.get(port, "")
@@ -139,15 +146,15 @@ def rank_dependencies(
     """Return the likely dependencies of a service, most likely first.
 
     The servers to which the service is connected come first. Next are well-known servers, such as databases, that other
-    processes use or that listen on this machine. These are included because the service's connection pool may be empty
-    at the moment. Last are the servers used by processes that this user cannot see.
+    processes use or that listen on this machine. These are included because the service might use them without having
+    an open connection at the moment. Last are the servers whose client processes are hidden from this user.
 
     Args:
         service_port: The service's port on this machine, or 0 if it runs elsewhere.
-        service_pids: The processes of the service.
+        service_pids: The PIDs of the service's processes.
         process_names: The name of each process, by PID.
-        raftchaos_pids: The processes of raftchaos. Their proxies are not suggested, because a client of a proxy really
-            depends on the upstream.
+        raftchaos_pids: The PIDs of raftchaos processes. Their proxies are not suggested, because the real dependency is
+            the server behind the proxy.
     """
     tcp_sockets = list(tcp_sockets)
     listeners = {tcp_socket.local_port: tcp_socket for tcp_socket in tcp_sockets if tcp_socket.remote is None}
@@ -201,7 +208,8 @@ def _local_listener(server: TcpAddress, listeners: Mapping[int, Socket]) -> Sock
     return listeners.get(port) if _is_local_host(host) else None
 
 
-@functools.lru_cache(1024)  # There may be thousands of recently closed connections to the same hosts.
+# Cached because thousands of recently closed connections can have the same few hosts.
+@functools.lru_cache(1024)
 def _is_local_host(host: str) -> bool:
     return is_loopback(host) or is_wildcard(host)
 
@@ -235,7 +243,7 @@ def find_socket_owners(tcp_sockets: Iterable[Socket], service_port: int) -> Sock
         if tcp_socket.remote is None and tcp_socket.local_port == service_port and tcp_socket.pid is not None
     }
     for pid in service_listener_pids:
-        # A parent may hold the port while its workers hold the connections.
+        # Include the child processes: a parent may hold the listening socket while its workers hold the connections.
         with contextlib.suppress(psutil.Error):
             owners.service_pids.update({pid, *(child.pid for child in psutil.Process(pid).children(recursive=True))})
     return owners

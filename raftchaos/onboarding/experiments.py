@@ -2,7 +2,7 @@
 
 A *dependency* is a server that the user's service calls, such as a database. Each dependency gets one proxy, and one
 experiment for each of four failure modes: slow, hanging, down and flapping. A *clustered* dependency, such as Kafka,
-announces further servers to its clients, and each of those needs a proxy port too.
+announces the addresses of further servers to its clients. Each of those servers needs a proxy port too.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Json = dict[str, Any]
 _PROXY_PORTS: Final = range(10_000, 20_000)
 """The ports for proxies, which lie below the kernel's ephemeral range."""
 _CLUSTER_PORT_COUNT: Final = 12
-"""The number of ports reserved for a cluster's servers: twice the size of the smallest Redis Cluster."""
+"""The number of ports reserved for a cluster's servers: twice the number of servers in the smallest Redis Cluster."""
 
 
 class PlannedProxy(NamedTuple):
@@ -38,10 +38,10 @@ class PlannedProxy(NamedTuple):
     listen: str
     upstream: str
     cluster: str = ""
-    """The port range for the servers that the dependency announces, or empty if it is not a cluster."""
+    """The range of proxy ports for the servers that a clustered dependency announces. Empty for other dependencies."""
 
     def to_config(self) -> Json:
-        """Return the proxy as an entry of the peer's configuration file."""
+        """Return the proxy as an entry of the raftchaos configuration file."""
         return {key: value for key, value in self._asdict().items() if value}
 
 
@@ -72,7 +72,8 @@ _TEMPLATES: Final = (
     _ExperimentTemplate(
         "hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}
     ),
-    # Unlike connection_refused, reset_peer also closes open connections, so a connection pool notices it.
+    # The fault reset_peer is used instead of connection_refused because it also closes open connections. A client with
+    # a connection pool therefore notices the outage.
     _ExperimentTemplate("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
     _ExperimentTemplate(
         "flapping",
@@ -102,7 +103,9 @@ def parse_status(text: str) -> int | str:
 
 
 def parse_dependency(text: str) -> tuple[str, str]:
-    """Parse `[NAME=]HOST:PORT` or `[NAME=]https://HOST` into a name and an address. A missing name is derived.
+    """Parse `[NAME=]HOST:PORT` or `[NAME=]https://HOST` into a name and an address.
+
+    If the name is omitted, it is derived from the address.
 
     Raises:
         UsageError: The name or the address is invalid.
@@ -123,7 +126,11 @@ def parse_dependency(text: str) -> tuple[str, str]:
 
 
 def _default_name(host: str, port: int) -> str:
-    """Name a dependency after its kind of service, or else the first label of its host name, or else its port."""
+    """Return a default name for a dependency.
+
+    The name is the kind of server (such as "redis") if known, or else the first label of the host name, or else the
+    port number with the prefix "port-".
+    """
     name = service_at(host, port)
     is_ip_or_localhost = re.fullmatch(r"[0-9.]+|.*:.*|localhost", host)
     if not name and not is_ip_or_localhost:
@@ -146,12 +153,13 @@ def plan_proxies(
         host: The local address on which the proxies listen.
         busy_ports: The ports that are already in use.
         existing: Proxies from an earlier configuration. They stay unchanged, because the service already uses them.
-        clusters: The addresses of clustered dependencies, which also get ports for their servers.
+        clusters: The addresses of clustered dependencies. Each also gets a port range for the servers it announces.
     """
     existing_by_upstream = {proxy.upstream: proxy for proxy in existing}
     names_by_upstream = {upstream: name for name, upstream in dependencies}
     reserved_ports = {parse_address(proxy.listen)[1] for proxy in existing_by_upstream.values()} | busy_ports
-    # A dependency that is down now will need its port again.
+    # Reserve the dependencies' own ports too. A dependency that is down is not in `busy_ports`, but will need its port
+    # when it restarts.
     reserved_ports |= {parse_service(upstream)[1] for upstream in (*existing_by_upstream, *names_by_upstream)}
     reserved_ports |= {
         port for proxy in existing_by_upstream.values() if proxy.cluster for port in parse_port_range(proxy.cluster)[1]
@@ -171,21 +179,25 @@ def plan_proxies(
                 if reserved_ports.isdisjoint(range(port, port + cluster_port_count + 1))
             )
             reserved_ports.update(range(port, port + cluster_port_count + 1))
-            cluster = f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else ""
+            cluster_port_range = (
+                f"{format_address(host, port + 1)}-{port + cluster_port_count}" if cluster_port_count else ""
+            )
             candidate_names = itertools.chain([name], (f"{name}-{number}" for number in itertools.count(2)))
             used_names = {
                 used_name
                 for other in (*proxies_by_name.values(), *existing_by_upstream.values())
                 for used_name in _reserved_names(other.name, other.cluster)
             }
-            free_name = next(name for name in candidate_names if used_names.isdisjoint(_reserved_names(name, cluster)))
-            proxy = PlannedProxy(free_name, format_address(host, port), upstream, cluster)
+            free_name = next(
+                name for name in candidate_names if used_names.isdisjoint(_reserved_names(name, cluster_port_range))
+            )
+            proxy = PlannedProxy(free_name, format_address(host, port), upstream, cluster_port_range)
         proxies_by_name[proxy.name] = proxy
     return list(proxies_by_name.values())
 
 
 def _reserved_names(name: str, cluster: str) -> list[str]:
-    """Return the names that a proxy occupies: its own, and one for each port of its cluster range."""
+    """Return the names that a proxy occupies: its own, and one for each port in the port range `cluster`."""
     server_count = len(parse_port_range(cluster)[1]) if cluster else 0
     return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]
 

@@ -1,7 +1,8 @@
-"""Generation of the first exploration, which `raftchaos init` offers.
+"""Generation of the exploration that `raftchaos init` offers to a new user.
 
-An *exploration* is an experiment that searches for *weak spots*: the smallest sets of faults that break a service. It
-sends its own requests, the *load*, to a proxy in front of the service, the *entry*.
+An *exploration* is an experiment that searches for *weak spots*: the smallest sets of faults that break a service. The
+generated exploration sends its own requests (the *load*) through a proxy in front of the service (the *entry*). It
+injects faults into the service's *dependencies*, the servers that the service calls.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from raftchaos.onboarding.service import Service
 
 EXPLORATION_NAME: Final = "weak-spots"
 _HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
-"""The services that may speak HTTP. The empty name stands for an unknown service."""
+"""The kinds of dependency that might speak HTTP. The empty string stands for an unknown kind."""
 _REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
 _DEADLINE_SECONDS: Final = 300
 
@@ -34,7 +35,10 @@ def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
 def generate_exploration(
     service: Service, criteria: HealthCriteria, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
 ) -> Json:
-    """Return an exploration that makes dependencies fail or respond too slowly, if they may speak HTTP."""
+    """Return an exploration that injects errors and latency into each dependency that might speak HTTP.
+
+    `criteria.below_ms` is the maximum response time of a healthy service.
+    """
     url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
     expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
     return {

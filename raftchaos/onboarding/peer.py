@@ -1,4 +1,7 @@
-"""Planning of the peer (raftchaos server) that runs a new user's first experiments: name, ports and proxies."""
+"""Planning of the name, ports and proxies of the *peer* (raftchaos server) that runs a user's first experiments.
+
+The *service* is the user's program under test, and its *dependencies* are the servers that it calls.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from raftchaos.onboarding.service import Service, container_address, local_addre
 
 @dataclass(frozen=True, slots=True)
 class PlannedPeer:
-    """The configuration of a peer that can start on this machine in its current state."""
+    """The configuration of a peer, chosen to avoid the ports and names that are already in use on this machine."""
 
     settings: dict[str, Any]
     """The contents of the peer's configuration file."""
@@ -31,7 +34,7 @@ class PlannedPeer:
 
     @property
     def name(self) -> str:
-        """The peer's node name."""
+        """The peer's name."""
         return str(self.settings.get("name") or default_name())
 
     @property
@@ -52,14 +55,14 @@ def plan_peer(
 
     Args:
         dependencies: The name and the address of each dependency.
-        config: The configuration file. If it exists, its settings are kept, because the service may already use its
-            proxies.
-        clusters: The addresses of dependencies that announce other servers.
+        config: The configuration file. If it exists, its settings are kept, because the service might already be using
+            the proxies that the file defines.
+        clusters: The addresses of dependencies, such as Kafka, that direct their clients to further servers.
         entry: Whether to put a proxy in front of the service too.
 
     Raises:
-        UsageError: The configuration file is unusable.
-        InvalidDocument: The configuration file is invalid.
+        UsageError: The configuration file cannot be read.
+        InvalidDocument: The contents of the configuration file are invalid.
     """
     existing_settings: Mapping[str, Any] = read_config(config) if config.exists() else {}
     existing_proxy_configs = existing_settings.get("proxies", [])
@@ -99,16 +102,17 @@ def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
 def _name_settings(folder: Path) -> dict[str, str]:
     """Return settings with an unused peer name and, if necessary, a data directory.
 
-    The peer is named after the project. A number is appended if a peer of that name has ever existed, so that two
-    projects share no state. If this user has no usable state directory, as in many containers, the data is stored next
-    to the configuration file.
+    `folder` holds the configuration file. The peer is named after the parent of `folder`, which is the user's project.
+    If a data directory for that name already exists, a number is appended, so that two projects share no state. If the
+    default data directory is unusable, as in many containers, the data is stored in `folder`.
     """
     base_name = sanitize_name(absolute_path(folder).parent.name) or default_name()
     name = base_name
     numbers = itertools.count(2)
     try:
         while default_data_dir(name).exists():
-            name = f"{base_name[:58]}-{next(numbers)}"  # With four digits, this is still a DNS label of 63 characters.
+            # Truncate the name so that a hyphen and four digits still fit into a DNS label of 63 characters.
+            name = f"{base_name[:58]}-{next(numbers)}"
         is_default_dir_usable = check_disk(default_data_dir(name)).state == "ok"
     except (OSError, HostEnvironmentError):
         is_default_dir_usable = False

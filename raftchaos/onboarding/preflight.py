@@ -30,7 +30,7 @@ CheckState = Literal["ok", "limited", "failed"]
 _TIME_ERROR: Final = 5
 """The return value of adjtimex(2) for a clock that is not synchronized."""
 _TIMEX_BUFFER_BYTES: Final = 512
-"""A size that exceeds `struct timex` on every architecture."""
+"""A buffer size that is larger than `struct timex` on every architecture."""
 
 
 class Check(NamedTuple):
@@ -38,7 +38,7 @@ class Check(NamedTuple):
 
     name: str
     state: CheckState
-    """The severity: with `limited` a peer runs but lacks a feature, and with `failed` it cannot run."""
+    """The result. `limited` means that a peer can run but lacks a feature, and `failed` means that it cannot run."""
     found: str
     """A description of what the check observed."""
     affects: tuple[str, ...] = ()
@@ -48,10 +48,10 @@ class Check(NamedTuple):
 
 
 def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
-    """Run every check for a peer with these settings, except that of the data directory (see `check_disk`).
+    """Run the checks for a peer with these settings. The data directory is checked separately, by `check_disk`.
 
     Args:
-        running: Whether the peer is already running. It then holds its ports, so they are not checked.
+        running: Whether the peer is already running. If so, the ports are not checked, because the peer is using them.
     """
     yield _check_python()
     if not running:
@@ -107,10 +107,16 @@ def _check_ports(settings: PeerSettings) -> Check:
     addresses = [settings.listen, settings.raft_listen, *proxy_addresses]
     addresses += [settings.toxiproxy_listen] if settings.toxiproxy_listen else []
     listeners = [listener for listener in list_tcp_sockets() if listener.remote is None]
-    names = find_socket_owners(listeners, service_port=0).names
-    owners = {listener.local_port: names.get(listener.pid or 0, "another program") for listener in listeners}
-    ports = {address: parse_address(address, any_port=True)[1] for address in addresses}
-    conflicts = [f"{owners[port]} is using {address}" for address, port in ports.items() if port in owners]
+    process_names = find_socket_owners(listeners, service_port=0).names
+    program_by_port = {
+        listener.local_port: process_names.get(listener.pid or 0, "another program") for listener in listeners
+    }
+    port_by_address = {address: parse_address(address, any_port=True)[1] for address in addresses}
+    conflicts = [
+        f"{program_by_port[port]} is using {address}"
+        for address, port in port_by_address.items()
+        if port in program_by_port
+    ]
     if conflicts:
         fix = "stop that program, or choose other ports with --listen, --raft-listen and in the config file"
         return Check("ports", "failed", "; ".join(conflicts), ("peers",), fix)
@@ -126,7 +132,7 @@ def _check_clock() -> Check:
 
 
 def _check_sandbox() -> Check:
-    """Check which isolation mechanisms work, by sandboxing a child process as this user's peer would."""
+    """Check which isolation mechanisms work, by sandboxing a child process in the same way as a peer does."""
     try:
         errors_by_mechanism = sandbox.detect_protections()
     except (OSError, subprocess.TimeoutExpired, ValueError) as error:
@@ -141,7 +147,10 @@ def _check_sandbox() -> Check:
 
 
 def _check_capabilities() -> Iterator[Check]:
-    """Check the capabilities that faults require. Each cause is reported once, with every fault that it affects."""
+    """Check whether this machine provides the capabilities that faults require.
+
+    Requirements that are unmet for the same reason share one `Check`, which lists all affected faults.
+    """
     faults = list(FAULTS.values())
     checks_by_reason: dict[str, Check] = {}
     for requirement in capabilities.REQUIREMENTS.values():

@@ -119,7 +119,11 @@ async def observe_service(service: Service) -> tuple[Service, ServiceObservation
 
 
 async def check_readiness(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
-    """Return the current problems: a failure of `probe` (the service's health check), and unreachable dependencies."""
+    """Return the problems that would currently hinder an experiment.
+
+    There is one problem if `probe` (the service's health check) fails, and one for each address in `dependencies` that
+    this machine cannot connect to.
+    """
     from raftchaos.probes.base import ProbePolicy
     from raftchaos.probes.runner import create_prober, run_probe_once
 
@@ -152,21 +156,21 @@ async def _check_reachable(address: str) -> str:
 
 
 def local_address_for(host: str, port: int) -> str:
-    """Return the address at which a service on `host` can reach this machine. It is loopback for a local service."""
+    """Return the address at which a service on `host` can reach this machine, or 127.0.0.1 if the service is local."""
     with contextlib.suppress(OSError):
         address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
         # IPv4 addresses are preferred.
         family, _, _, _, remote_address = min(address_infos, key=lambda address_info: address_info[0] != socket.AF_INET)
-        with socket.socket(family, socket.SOCK_DGRAM) as route:
-            route.connect(remote_address)  # Connecting a UDP socket selects a route without sending anything.
-            local_host = str(route.getsockname()[0])
+        with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
+            udp_socket.connect(remote_address)  # Connecting a UDP socket selects a route without sending anything.
+            local_host = str(udp_socket.getsockname()[0])
         if not is_loopback(local_host) and local_host != remote_address[0]:
             return local_host
     return _LOOPBACK
 
 
 def container_address(port: int, command_lines: Iterable[Sequence[str]]) -> str:
-    """Return the address of the container that publishes `port` on this machine, or "" if there is none.
+    """Return the IP address of the Docker container whose port is published as `port`, or "" if there is none.
 
     The address is taken from the command line of the matching docker-proxy process.
     """

@@ -1,17 +1,18 @@
 """The resolved form of an experiment, in which every name is looked up and every default is filled in.
 
 Users write documents, but the replicated log stores a `ResolvedOrchestration`, and all scheduling decisions are based
-on that record. The record refers to no scenarios and contains the complete parameters of each fault, so a peer needs
-nothing else to run the experiment. Values that are out of range are rejected when a record is decoded (see
+on that record. The record contains the complete parameters of each fault, so a *node* (a raftchaos server) needs no
+other document to run the experiment. Values that are out of range are rejected when a record is decoded (see
 `raftchaos.records.record`).
+
+A *task* is an experiment that the cluster has accepted, and a *run* is one of its steps on one node. A *probe* is a
+repeated check of the *steady state*, the conditions that a healthy service meets. A *load* is a stream of requests that
+raftchaos itself sends. A *safety net* is a built-in protection that an experiment can switch off. A *one-shot* fault,
+such as killing a process, cannot be reverted.
 
 A *bisection* searches for the strength at which a fault breaks the service. An *exploration* searches for combinations
 of faults, called *fault sets*, that break the service. A *sequential* exploration applies one fault set after another
 to all requests.
-
-A *run* is one step on one node. A *probe* is a repeated check of the *steady state*, the conditions that a healthy
-service meets. A *load* is a stream of requests that raftchaos itself sends. A *safety net* is a built-in protection
-that an experiment can switch off.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, p
 MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser represents exactly.
 DEFAULT_RECOVER_WITHIN_SECONDS: Final = 60.0
 DEFAULT_HICCUP_SECONDS: Final = 5
-"""The default length of a burst of failures that a probe tolerates."""
+"""The default length of the longest burst of failures that a probe tolerates."""
 
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
 _Delay = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
@@ -56,8 +57,9 @@ class OnNoTargets(StrEnum):
 class TargetRule(Record, frozen=True, omit_defaults=True):
     """A selection of nodes: those in `names`, those with all labels of `selector`, or otherwise all active nodes.
 
-    At most one of `count` and `percent` narrows the selection. A percentage is rounded up, to at least one node. In the
-    mode peerToPeer, `count` is instead the number of nodes that run each step, and None means one.
+    Either `count` or `percent` can limit the number of selected nodes. A percentage is converted to a number of nodes
+    by rounding up, and selects at least one. In the coordination mode `peerToPeer`, `count` is instead the number of
+    nodes that run each step, and None means one.
     """
 
     names: tuple[str, ...] = ()
@@ -67,24 +69,24 @@ class TargetRule(Record, frozen=True, omit_defaults=True):
 
 
 class ResolvedRollout(Record, frozen=True, omit_defaults=True):
-    """A rollout: iterations of the steps on a growing subset of the targets."""
+    """A rollout, which repeats the steps in *stages*, each on more nodes than the previous one."""
 
     stages: Annotated[tuple[TargetRule, ...], Meta(min_length=1, max_length=limits.MAX_ROLLOUT_STAGES)]
     """The size of each stage, as a `count` or a `percent`."""
     hold_seconds: _Delay
     """The time for which the service must stay healthy after a stage."""
     group_by: str = ""
-    """The label by which targets are grouped: targets with the same value join the rollout together.
+    """The key of a node label. Nodes that have the same value for this label are adjacent in the rollout's order.
 
-    If this is empty, targets join in hash order.
+    If this is empty, the nodes are ordered only by a seeded hash of their names.
     """
 
 
 class PodRule(Record, frozen=True, omit_defaults=True):
-    """A selection of Kubernetes pods: those in a namespace that match `selector` and belong to `service`, if given.
+    """A selection of Kubernetes pods: those in `namespace` that match `selector` and belong to `service`, if given.
 
-    `count` or `percent` narrows the selection, as for nodes. Without either, the rule selects all of `names`, or one
-    pod if there are no names.
+    Either `count` or `percent` can limit the number of selected pods. Without such a limit, the rule selects all pods
+    in `names`, or one pod if `names` is empty.
     """
 
     namespace: str
@@ -115,7 +117,7 @@ class Pod(Record, frozen=True):
     ports: tuple[int, ...] = ()
     """The TCP ports that proxy faults affect."""
     probes: tuple[KubeletProbe, ...] = ()
-    """The kubelet's probes of these ports."""
+    """The Kubernetes health checks that the kubelet performs on these ports. They are not raftchaos probes."""
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.name}"
@@ -124,7 +126,8 @@ class Pod(Record, frozen=True):
 class SafetyLimits(Record, frozen=True, omit_defaults=True):
     """The blast radius: how many nodes and pods may have active faults at the same time. None means no limit.
 
-    `max_percent` refers to the active nodes, and is rounded down to at least one node.
+    `max_percent` is a percentage of the active nodes. It is converted to a number of nodes by rounding down, but always
+    allows at least one.
     """
 
     max_nodes: Count | None = None
@@ -138,7 +141,9 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     type: str
     parameters: Mapping[str, Any]
     one_shot: bool = False
-    """Whether the fault cannot be reverted. This is stored so that the state machine does not need the fault catalog.
+    """Whether the fault cannot be reverted.
+
+    The flag is copied from the fault catalog, so that the replicated state machine does not depend on the catalog.
     """
 
     def __post_init__(self) -> None:
@@ -147,19 +152,19 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def common(self) -> CommonParameters:
-        """The parameters that can be read without the fault catalog."""
+        """The parameters that are common to many fault types, and can be read without the fault catalog."""
         return CommonParameters.decode(self.parameters)
 
 
 class StepStage(Record, frozen=True, omit_defaults=True):
-    """The position of a step in a bisection, or in an exploration that tries one fault set after another."""
+    """The position of a step in a bisection or a sequential exploration. It is unrelated to rollout stages."""
 
     search_name: str
     """The name of the bisection or exploration that this stage belongs to."""
     parameter: str
-    """The name of the fault parameter that the bisection varies."""
+    """The name of the fault parameter that the bisection varies, or "faults" in an exploration."""
     value: Finite
-    """The parameter's value in this stage."""
+    """The parameter's value in this stage, or the size of the fault set in an exploration."""
     fault_set: FaultSet = ()
     """In an exploration, the fault set that this step tries."""
 
@@ -167,8 +172,8 @@ class StepStage(Record, frozen=True, omit_defaults=True):
 class Condition(Record, frozen=True, omit_defaults=True):
     """The condition under which a step runs.
 
-    Several resolved steps can share a condition. The leader evaluates the condition once, when it plans the step with
-    the index `step_index`. The runs of that step record the result, and the other steps reuse it.
+    Several resolved steps can share a condition. The Raft leader evaluates the condition once, when it plans the step
+    with the index `step_index`. The runs of that step record the result, and the other steps reuse that result.
     """
 
     step_index: Count
@@ -177,7 +182,7 @@ class Condition(Record, frozen=True, omit_defaults=True):
     expected_value: bool = True
     """The value that the expression must have for the step to run. It is False for an `else` step."""
     wait_seconds: _Delay = 0.0
-    """The time to wait for the expression to become true."""
+    """The maximum time to wait for the expression to become true."""
 
     def __str__(self) -> str:
         return self.expression if self.expected_value else f"not ({self.expression})"
@@ -193,12 +198,16 @@ class ResolvedStep(Record, frozen=True):
     delay_before_seconds: _Delay = 0.0
     continue_on_failure: bool = False
     retries: _Retries = 1
-    """The number of retries after a failure, or after the loss of a node if another one can take over."""
+    """The maximum number of retries. A step is retried after a failure, or if another node can replace a lost one."""
     backoff_seconds: _Delay | None = None
-    """The delay before the first retry after a failure, which doubles each time. None means failures are not retried.
+    """The delay before a failed step is first retried, or None if failures are not retried.
+
+    The delay doubles with each further retry.
     """
     disarmed_safety_nets: tuple[str, ...] = ()
-    """The names of the safety nets that the experiment has switched off. A node checks this when it resolves targets.
+    """The names of the safety nets that the experiment has switched off.
+
+    A node consults this list when it looks up the targets of the step's faults.
     """
     stage: StepStage | None = None
     pod_rules: tuple[PodRule, ...] = ()
@@ -208,13 +217,13 @@ class ResolvedStep(Record, frozen=True):
     when: Condition | None = None
     """The step's condition, or None if it always runs."""
     retarget: bool = False
-    """Whether a fault moves on to the replacement when its process or pod ends."""
+    """Whether a fault moves to the replacement process or pod if the original one exits."""
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the step runs. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """The sorted nodes of the step's pods. Empty if the step targets nodes."""
+        """The sorted names of the raftchaos nodes that can reach the step's pods. Empty if the step targets nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
 
     @property
@@ -235,14 +244,15 @@ class ResolvedStep(Record, frozen=True):
 
     @property
     def one_shot(self) -> bool:
-        """Whether none of the faults can be reverted. Such a step is never retried once it may have taken effect."""
+        """Whether all of the faults are one-shot. Such a step is never retried once it may have taken effect."""
         return all(fault.one_shot for fault in self.faults)
 
     @property
     def runs_full_duration(self) -> bool:
         """Whether the step lasts for all of `duration_seconds`.
 
-        A step that has only one-shot faults without repetition ends earlier, as soon as its targets are serving again.
+        If all faults are one-shot and none is repeated (parameter `every`), the step ends as soon as its targets are
+        serving again.
         """
         return any(not fault.one_shot or fault.common.every is not None for fault in self.faults)
 
@@ -265,8 +275,8 @@ class SourcePolicy(StrEnum):
 class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """A repeated check of the service.
 
-    `parameters` and `expect` are complete and use document keys. `raftchaos.model.probes` defines them for each type,
-    and `raftchaos.core.evaluation` decides when the steady state is breached.
+    `parameters` and `expect` include all defaults, and use the camelCase keys of documents. `raftchaos.model.probes`
+    defines these keys for each probe type, and `raftchaos.core.evaluation` decides when the steady state is breached.
     """
 
     name: _Name
@@ -279,11 +289,14 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
     hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_HICCUP_SECONDS
-    """The length of a burst of failures that is tolerated."""
+    """The length of the longest burst of failures that is tolerated."""
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3
-    """The number of consecutive failures that may end a step early."""
+    """The number of consecutive failures after which a step can be ended early."""
     success_threshold: Annotated[int, Meta(ge=1, le=100)] = 1
-    """The number of consecutive successes after which the service is healthy. A value below 5 counts as 5."""
+    """The number of consecutive successes required for the service to count as healthy.
+
+    The evaluation requires at least 5, even if this value is lower.
+    """
 
     def __post_init__(self) -> None:
         if not (
@@ -327,9 +340,9 @@ class AssertionKind(StrEnum):
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"
     LEDGER = "ledger"
-    """The confirmed writes of a load can still be read after the faults (the *write audit*).
+    """The assertion that a load's confirmed writes can still be read after the faults (the *write audit*).
 
-    A load's field `ledger` implies this assertion. It cannot be written explicitly.
+    A document cannot list this assertion. It is added for each load that has the field `ledger`.
     """
 
 
@@ -340,7 +353,7 @@ class ResolvedAssertion(Record, frozen=True):
     threshold: Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
     """The threshold, whose unit depends on the kind."""
     subject: Annotated[str, Meta(max_length=limits.MAX_PROXY_NAME_LENGTH)] = ""
-    """The name of the probe, proxy or load that the assertion is about. Empty for anomalies."""
+    """The name of the probe, proxy or load that the assertion is about. Empty for the kind `ANOMALIES`."""
 
     @property
     def name(self) -> str:
@@ -366,7 +379,7 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     description: str = ""
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
     steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1)] = ()
-    """The document's probes, followed by the one that `abortOnHealthBelow` implies."""
+    """The document's probes, followed by a health probe if the document sets `safety.abortOnHealthBelow`."""
     recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = DEFAULT_RECOVER_WITHIN_SECONDS
     """The time after the last fault within which the steady state must hold again."""
     assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()
@@ -390,8 +403,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     explore: Exploration | None = None
     """The settings of the exploration, or None for an ordinary experiment.
 
-    An exploration has a single step with the fault `explore`, which passes a copy of this data to the proxies. A
-    sequential exploration has one step per fault set instead.
+    A sequential exploration has one step per fault set. Any other exploration has a single step, whose fault has the
+    type `explore` and passes a copy of these settings to the proxies.
     """
 
     def __post_init__(self) -> None:

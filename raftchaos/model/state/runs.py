@@ -1,7 +1,7 @@
-"""The replicated state of a run, which is one step of a task on one node.
+"""The replicated state of a run, which is one step of a task (an accepted experiment) on one node.
 
-The leader *plans* a run, and *grants* it to a node once the limits on simultaneous faults (the blast radius) allow. The
-run is *active* while its faults are injected. `raftchaos.core.apply.transitions` lists the allowed status changes.
+The Raft leader *plans* a run, and *grants* it to a node as soon as the limits on simultaneous faults permit. The run is
+*active* while its faults are in effect. `raftchaos.core.apply.transitions` lists the allowed status changes.
 
 A *one-shot* fault, such as killing a process, happens once and cannot be reverted.
 """
@@ -15,7 +15,10 @@ from raftchaos.errors import UsageError
 from raftchaos.records.record import Count, Finite, Integer, Record
 
 ANY_NODE = "*"
-"""The placeholder node of a run that is offered to all targets (peerToPeer), until it is granted to one of them."""
+"""The placeholder for the node of a run that has not been granted yet and that any eligible node may claim.
+
+Such runs exist only in the coordination mode `peerToPeer`.
+"""
 PROXY_TARGET_PREFIX = "proxy:"
 """The prefix of a target that is a proxy, as in `proxy:payments`."""
 
@@ -68,7 +71,10 @@ class Survival(StrEnum):
 
 
 LIVE_RUN_STATUSES = frozenset({RunStatus.GRANTED, RunStatus.ACTIVE, RunStatus.REVERTING})
-"""The statuses in which a run's faults may be active. Such runs count toward limits, and occupy their targets."""
+"""The statuses in which a run's faults may be active.
+
+Such a run counts toward the limits on simultaneous faults, and occupies its targets.
+"""
 
 ENDED_RUN_STATUSES = frozenset(
     {
@@ -82,19 +88,20 @@ ENDED_RUN_STATUSES = frozenset(
 )
 
 Effect = dict[str, Integer]
-"""The counters of one fault of a run, collected where the fault acted.
+"""The counters that measure the effect of one fault of a run. They are collected where the fault acted.
 
-Each fault and plug-in chooses its own counter names. The constants below are those that other code reads.
+Each fault type and plug-in chooses its own counter names. The constants below name the counters that are also read
+outside the fault's own code.
 """
 TOUCHED_COUNTER: Final = "touched"
-"""The counter of the requests, processes or resources that a fault affected. Zero means that it had no effect."""
+"""The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""
 AWAY_MS_COUNTER: Final = "away_ms"
-"""The time for which a one-shot fault made its target unavailable. With several targets, it is the maximum."""
+"""The time for which a one-shot fault made its target unavailable, or the longest such time among several targets."""
 
 NOT_READY_MS_COUNTER: Final = "not_ready_ms"
-"""The total time for which a run's pods were not ready. It is recorded with the run's first fault."""
+"""The total time for which a run's pods were not ready. It is stored in the `Effect` of the run's first fault."""
 RESTARTS_COUNTER: Final = "restarts"
-"""The number of container restarts in a run's pods. It is recorded with the run's first fault."""
+"""The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""
 
 
 class Run(Record, frozen=True, array_like=True):
@@ -103,11 +110,11 @@ class Run(Record, frozen=True, array_like=True):
     id: RunId
     status: RunStatus
     node: str
-    """The node that executes the run, or `ANY_NODE` while the run is on offer."""
+    """The node that executes the run, or `ANY_NODE` until a node has claimed the run."""
     incarnation: Count = 0
-    """The incarnation (start counter) of the peer to which the run was granted, or 0 before the grant."""
+    """The node's incarnation when the run was granted, or 0 before the grant. Each restart of a node increases it."""
     targets: tuple[str, ...] = ()
-    """The targets as the node resolved them, such as `proxy:payments`."""
+    """The targets that the node found for the step's faults, such as `proxy:payments`."""
     planned_ms: Count = 0
     deferred_ms: Count = 0
     """The last time that a node asked to start the run but had to wait because of a limit, or 0 if it never had to."""
@@ -121,7 +128,7 @@ class Run(Record, frozen=True, array_like=True):
     effects: tuple[Effect, ...] = ()
     """The counters of each of the step's faults, in order. Empty until the run has ended."""
     survival: Survival | None = None
-    """The outcome of the step for the service, over all nodes. None until it has been evaluated."""
+    """Whether the service survived the step on all nodes together. None until the step has been evaluated."""
 
     @property
     def live(self) -> bool:

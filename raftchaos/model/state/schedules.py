@@ -1,4 +1,8 @@
-"""The replicated state of schedules, which start experiments automatically, and of freezes, which block them."""
+"""The replicated state of schedules and freezes.
+
+A *schedule* starts an experiment automatically, and each such execution is a *task*. A *freeze* is a period in which
+the cluster accepts no tasks.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ EpochMs = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
 
 
 class ScheduleTiming(Record, frozen=True, omit_defaults=True):
-    """The times at which a schedule is due: by a cron line, once, or at random with a given mean interval."""
+    """The times at which a schedule is due: by a cron expression, once, or at random with a given mean interval."""
 
     cron: str = ""
     at_ms: EpochMs = 0
@@ -29,7 +33,7 @@ class ScheduleTiming(Record, frozen=True, omit_defaults=True):
 
 
 class Firing(Record, frozen=True, omit_defaults=True):
-    """The record of one time at which a schedule was due."""
+    """The record of one occasion on which a schedule was due."""
 
     at_ms: EpochMs
     task: str = ""
@@ -47,8 +51,9 @@ class Schedule(Record, frozen=True):
     timing: ScheduleTiming
     policy: ConcurrencyPolicy = ConcurrencyPolicy.FORBID
     starting_deadline_seconds: Finite = limits.STARTING_DEADLINE
-    """The maximum delay of a task that could not start on time because the cluster had no quorum or leader."""
+    """The maximum time by which a task may start late, if the cluster had no quorum or leader at the due time."""
     history_limit: Annotated[int, Meta(ge=1, le=limits.MAX_SCHEDULE_FIRINGS)] = 10
+    """The maximum number of entries in `firings`."""
     suspended: bool = False
     next_due_ms: EpochMs = 0
     """The next due time, or 0 if there is none."""
@@ -59,7 +64,7 @@ class Schedule(Record, frozen=True):
     saved_by: str = ""
     """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
     saved_with_token: bool = False
-    """Whether `saved_by` used an API token. If so, no task starts once the token is invalid."""
+    """Whether `saved_by` used an API token. If so, the schedule starts tasks only while that token is valid."""
     token_id: str = ""
     """The ID of the API token that `saved_by` used."""
 

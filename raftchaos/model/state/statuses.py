@@ -12,12 +12,16 @@ from enum import StrEnum
 
 
 class CoordinationMode(StrEnum):
-    """The way in which the steps of an experiment are distributed among its targets."""
+    """The way in which the steps of an experiment are distributed among its target nodes."""
 
     PARALLEL = "parallel"
+    """All nodes run each step together."""
     SEQUENTIAL = "sequential"
+    """The nodes take turns, and each runs all steps."""
     LEADER_ASSIGNED = "leaderAssigned"
+    """The Raft leader assigns each step to the least loaded node."""
     PEER_TO_PEER = "peerToPeer"
+    """The nodes claim steps themselves."""
 
 
 class ConcurrencyPolicy(StrEnum):
@@ -80,8 +84,8 @@ EXIT_CODES = {Verdict.PASSED: 0, Verdict.OBSERVED: 0, Verdict.FAILED: 1, Verdict
 def exit_code(status: TaskStatus, verdict: Verdict | None) -> int:
     """Return the exit code of a command that has waited for a task.
 
-    The code is 0 for passed or observed, 1 for failed, 4 for no verdict (inconclusive, cancelled or halted), and 6 if a
-    fault could not be reverted.
+    The code is 0 if the verdict is `passed` or `observed`, and 1 if it is `failed`. It is 4 if the verdict is
+    `inconclusive` or absent, or if the task was cancelled or halted. It is 6 if a fault could not be reverted.
     """
     if status is TaskStatus.REVERT_FAILED:
         return 6
@@ -108,17 +112,20 @@ class InterruptReason(StrEnum):
 
 
 NODE_DRAINED = "nodeDrained"
-"""The reason that a run records if it did not take place because its node was drained."""
+"""The reason recorded for a run that did not take place because its node was drained."""
 NODE_REMOVED = "nodeRemoved"
-"""The reason that a run records if it did not take place because its node was removed."""
+"""The reason recorded for a run that did not take place because its node was removed."""
 NOT_REQUESTED = "no peer requested it in time"
-"""The reason that a run records if it was skipped because its node never asked to start it."""
+"""The reason recorded for a run that was skipped because its node never asked to start it."""
 SEARCH_ENDED = "the search has ended"
-"""The reason that a run records if its automatic search for faults has finished or reached its deadline."""
+"""The reason recorded for a run that ended because the automatic search for faults finished or reached its deadline."""
 
 
 class ReasonCategory(StrEnum):
-    """The kind of problem with which a task ended. Callers branch on it; the task's reasons give the details."""
+    """The kind of problem with which a task ended.
+
+    Programs can test this value. The details are in the task's explanation.
+    """
 
     STEADY_STATE = "steadyState"
     """The service did not keep its steady state."""
@@ -137,4 +144,4 @@ class ReasonCategory(StrEnum):
     DEADLINE = "deadline"
     """The task did not end in time."""
     HOOK = "hook"
-    """A hook failed before the first fault."""
+    """A hook (a request or command that the experiment defines) failed before the first fault."""

@@ -1,8 +1,8 @@
 """The replicated state of a task, which is an experiment that the cluster has accepted.
 
-A *run* is one step of a task on one node, and is *granted* when the node may start it. A *hook* is an action before the
-first fault or after the last one. A *rollout* repeats the steps in *stages*, each on more nodes. An *exploration* is an
-automatic search for faults that break the service.
+A *run* is one step of a task on one node. The Raft leader *grants* a run to allow the node to start it. A *hook* is an
+action before the first fault or after the last one. A *rollout* repeats the steps in *stages*, each on more nodes than
+the previous one. An *exploration* is an automatic search for faults that break the service.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class Task(Record, frozen=True):
     targets: tuple[str, ...]
     """The sorted names of the nodes that the task may affect. They are fixed at submission."""
     max_nodes: Count
-    """The maximum number of nodes with active faults, from any task, while this task runs."""
+    """The maximum number of nodes that may have active faults while this task runs. Faults of other tasks count too."""
     submitted_ms: Count
     deadline_ms: Count
     status: TaskStatus = TaskStatus.PENDING
@@ -46,17 +46,17 @@ class Task(Record, frozen=True):
     awaiting_health_since_ms: Count = 0
     """The time at which the task began to wait for a healthy service before its next fault.
 
-    This is set when a step leaves the service unhealthy or the task is resumed, and reset to 0 when the next fault is
-    planned.
+    This is set when a step leaves the service unhealthy, and when the task is resumed. It is reset to 0 when the next
+    fault is planned.
     """
     recovering_since_ms: Count = 0
-    """The time at which the last fault was reverted, if the task has been waiting for recovery since then."""
+    """The time at which the last fault was reverted and the wait for the service's recovery began, or 0 before that."""
     evaluation: Evaluation = Evaluation()
     """The evaluation of the service during the finished steps."""
     reserved_bytes: Count = 0
-    """The maximum number of bytes that the task and its runs may occupy in a snapshot."""
+    """The maximum number of bytes that the task and its runs may occupy in a Raft snapshot."""
     submitted_by: str = ""
-    """The name of the caller who submitted the task or saved its schedule."""
+    """The name of the caller who submitted the task, or who saved the schedule that started it."""
     token_id: str = ""
     """The ID of the API token that `submitted_by` used. The task ends if the token is revoked."""
     leader_at_submission: str = ""
@@ -65,7 +65,7 @@ class Task(Record, frozen=True):
     """The name of the caller who approved the task, if it required approval."""
     approved_ms: Count = 0
     hook_phase: HookAt | None = None
-    """The group of hooks that is being called, or was called last."""
+    """The phase (start or end of the task) whose hooks are being called, or were called last."""
     hooks_due_ms: Count = 0
     """The time at which the hooks of `hook_phase` became due."""
     hook_calls: tuple[HookCall, ...] = ()
@@ -73,10 +73,10 @@ class Task(Record, frozen=True):
     services: tuple[str, ...] = ()
     """The services that the task's granted runs have targeted. Only the first few in alphabetical order are kept.
 
-    Each is the name of the proxy in front of the service, or `node:NAME` for a run that targets no proxy.
+    An entry is the name of the proxy in front of a service, or `node:NAME` for a run that targets no proxy.
     """
     pods_refreshed_after_ms: Count = 0
-    """The end time of the run after which the task's pods were last looked up.
+    """The end time of the last run that ended before the latest lookup of the task's Kubernetes pods.
 
     It is 0 if the pods have not been looked up again since the task was submitted.
     """
@@ -91,8 +91,9 @@ class Task(Record, frozen=True):
     def seed(self) -> int:
         """The random seed of the task's faults.
 
-        A non-sequential exploration marks requests with tokens in a header. Its seed also depends on the task's ID, so
-        that a later task from the same document does not accept those tokens.
+        A non-sequential exploration selects the faults for each request by a token in a request header. The tokens
+        depend on the seed. For such an exploration, the seed includes the task's ID, so that a later task from the same
+        document does not accept this task's tokens.
         """
         experiment = self.orchestration
         if experiment.explore is None or experiment.is_sequential_exploration:
@@ -101,7 +102,7 @@ class Task(Record, frozen=True):
 
     @property
     def iterations(self) -> int:
-        """The number of times that the sequence of steps runs."""
+        """The number of times that the sequence of steps runs. A rollout has one iteration per stage."""
         return max(self.first_stages, default=self.orchestration.iterations)
 
     def targets_in(self, iteration: int) -> tuple[str, ...]:
@@ -116,7 +117,8 @@ class Task(Record, frozen=True):
     def may_have_injected(self) -> bool:
         """Whether any of the task's faults may have been active.
 
-        While this is false, the task may wait for the faults of other tasks to end.
+        This becomes true when the first run is granted, because the grant adds an entry to `services`. Until then, the
+        task is allowed to wait for the faults of other tasks to end.
         """
         return bool(self.services)
 

@@ -4,13 +4,14 @@ There are two passes. `check_structure` validates one document against its model
 up the references between documents, checks the rules that span several fields, and builds a `ResolvedOrchestration` for
 each experiment.
 
-The second pass reads the raw data where it can, so that a document with structural errors still gets its other problems
-reported.
+A document with structural errors has no model. The second pass therefore reads the *raw* (plain) data where it can, so
+that the other problems of such a document are reported too.
 
-A step with `search` is a *bisection*: it expands into *stages* that try a fault at different strengths, and each
-stage's faults are a *variant* of the step. An *exploration* (`explore`) searches for faults automatically, in place of
-steps. A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself
-sends.
+A step with `search` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
+has a single variant. A step with `search` is a *bisection*, and each of its variants becomes a resolved step called a
+*stage*. An experiment with `explore` is an *exploration*: it lists no steps, and searches for faults automatically.
+
+A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself sends.
 """
 
 from __future__ import annotations
@@ -99,14 +100,14 @@ class Document(Struct, frozen=True):
     kind: str
     name: str
     data: Mapping[str, Any]
-    """The raw data, with all expressions substituted."""
+    """The raw data, with each `{{ ... }}` expression replaced by its value."""
     origin: Origin
     model: ChaosOrchestration | ChaosScenario | None
     """The parsed document, or None if its structure is invalid."""
     prefix: Path
-    """The path of the document within the request that contains it. Empty for a document in a file."""
+    """The path of the document within the API request that contains it. Empty for a document in a file."""
     source_data: Mapping[str, Any]
-    """The raw data with its expressions intact. This is the form that is sent to a peer."""
+    """The raw data with its expressions intact. This is the form that a client sends to a raftchaos server."""
 
 
 def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
@@ -123,11 +124,11 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
     kind = data.get("kind")
     if not isinstance(kind, str) or kind not in DOCUMENT_KINDS:
         actual = format_value(kind) if "kind" in data else "nothing"
-        word = kind if isinstance(kind, str) else ""
+        misspelled_kind = kind if isinstance(kind, str) else ""
         kind_violation = (
             NotAChoice(tuple(DOCUMENT_KINDS)) if "kind" in data else MissingField(" or ".join(DOCUMENT_KINDS))
         )
-        problems.add(origin, (*prefix, "kind"), actual, kind_violation, word=word)
+        problems.add(origin, (*prefix, "kind"), actual, kind_violation, word=misspelled_kind)
         if data.get("apiVersion") != API_VERSION:
             actual = format_value(data["apiVersion"]) if "apiVersion" in data else "nothing"
             import_hint = (
@@ -141,7 +142,7 @@ def check_structure(data: object, origin: Origin, problems: Problems, prefix: Pa
     rendered_data, origin = render_document(data, origin, problems, prefix)
     model = parse_model(model_class, rendered_data, partial(problems.add, origin), prefix)
     if model is not None:
-        # Null is an error in these two sections. Elsewhere, it is equivalent to an absent field.
+        # A null value is an error in `targetNodes` and `safety`. Elsewhere, it is equivalent to an absent field.
         for field in ("targetNodes", "safety"):
             for path in find_null_paths(_mapping_at(rendered_data, "spec").get(field, {}), (*prefix, "spec", field)):
                 problems.add(origin, path, format_value(None), MISSING_VALUE)
@@ -246,10 +247,10 @@ def _resolve_experiment(
 ) -> ResolvedOrchestration | None:
     """Validate and resolve one experiment. Return None if it has a problem.
 
-    The deadline is checked only if `is_top_level` is true, because a nested experiment runs under the deadline of the
-    outer one.
+    The deadline is checked only if `is_top_level` is true. An experiment that is used as a step runs under the deadline
+    of the experiment that uses it.
     """
-    problem_count = len(problems.recorded)
+    initial_problem_count = len(problems.recorded)
     spec = _mapping_at(document.data, "spec")
     spec_context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
     if isinstance(document.data.get("spec"), Mapping):
@@ -262,11 +263,11 @@ def _resolve_experiment(
     ]
     if nested_experiment_names(spec):
         check_step_count(spec_context, sum(len(variants) for variants in variants_by_step if variants is not None))
-    probes = [
+    probe_arguments = [
         parse_probe_arguments(context, probe)
         for context, probe in _uniquely_named_entries(document, "steadyState", "a probe", problems)
     ]
-    hooks = [
+    hook_arguments = [
         parse_probe_arguments(context, hook)
         for context, hook in _uniquely_named_entries(document, "hooks", "a hook", problems)
     ]
@@ -274,13 +275,17 @@ def _resolve_experiment(
         reject_nulls_and_references(context, context.path, load)
     if not isinstance(document.model, ChaosOrchestration) or document.origin.unreadable_paths:
         return None
-    if len(problems.recorded) > problem_count or None in variants_by_step or None in (*probes, *hooks):
+    if (
+        len(problems.recorded) > initial_problem_count
+        or None in variants_by_step
+        or None in (*probe_arguments, *hook_arguments)
+    ):
         return None
     valid_variants = [variants for variants in variants_by_step if variants is not None]
     resolved = _build_experiment(
-        document.model, valid_variants, [arguments for arguments in probes if arguments is not None], nested
+        document.model, valid_variants, [arguments for arguments in probe_arguments if arguments is not None], nested
     )
-    hook_pairs = zip(document.model.spec.hooks, hooks, strict=True)
+    hook_pairs = zip(document.model.spec.hooks, hook_arguments, strict=True)
     resolved = replace(
         resolved, hooks=tuple(resolve_hook(hook, arguments) for hook, arguments in hook_pairs if arguments is not None)
     )
@@ -293,17 +298,19 @@ def _resolve_experiment(
         resolved = with_exploration
     _check_pulses(document, document.model, valid_variants, problems)
     check_pod_targets(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
-    # For an exploration, reaching the deadline is a normal end.
+    # A sequential exploration has one step per set of faults. These need not fit into the deadline, because reaching
+    # the deadline is a normal end for an exploration.
     if is_top_level and not resolved.is_sequential_exploration:
         _check_deadline(document, resolved, problems)
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)
+    # All steps have the same value of `retarget`, which moves a fault to the replacement of a process or pod.
     if resolved.steps[0].retarget and resolved.mode is CoordinationMode.PEER_TO_PEER:
         actual = f"replacements together with the mode {resolved.mode}"
         expected = "another mode, because in peerToPeer mode any node may take over the rest of a step"
         problems.add(document.origin, (*spec_context.path, "retarget"), actual, FieldConflict(expected))
     check_conditions(spec_context, _mapping_at(document.data, "spec"), resolved)
-    for index, probe in enumerate(resolved.steady_state[: len(probes)]):
+    for index, probe in enumerate(resolved.steady_state[: len(probe_arguments)]):
         context = ValidationContext(document.origin, (*document.prefix, "spec", "steadyState", index), problems)
         check_thresholds(context, probe, resolved.steps, resolved.recover_within_seconds)
         check_load_reference(context, probe, [load.name for load in resolved.load])
@@ -311,7 +318,7 @@ def _resolve_experiment(
     for index, assertion in enumerate(resolved.assertions[: len(document.model.spec.assertions)]):
         context = ValidationContext(document.origin, (*document.prefix, "spec", "assertions", index), problems)
         check_assertion(context, assertion, resolved, probe_names)
-    return None if len(problems.recorded) > problem_count else resolved
+    return None if len(problems.recorded) > initial_problem_count else resolved
 
 
 def _uniquely_named_entries(
@@ -331,24 +338,27 @@ def _uniquely_named_entries(
 def _check_deadline(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
     """Check that the steps fit into the deadline, since the task would otherwise always be cut off."""
     stage_counts = Counter(step.stage.search_name for step in resolved.steps if step.stage is not None)
-    # The duration of each branch, by step index and value of the condition. Only one of the two branches runs.
+    # A step and its `else` step are two branches, of which only one runs. The key is the step's index and the value of
+    # the condition that selects the branch.
     seconds_by_branch: dict[tuple[int, bool], float] = defaultdict(float)
     for index, step in enumerate(resolved.steps):
-        expected_run_fraction = 1.0
+        max_run_fraction = 1.0
         if step.stage is not None:
             # A bisection over n stages runs at most 2 * n.bit_length() of them.
             stage_count = stage_counts[step.stage.search_name]
-            expected_run_fraction = min(1.0, 2 * stage_count.bit_length() / stage_count)
+            max_run_fraction = min(1.0, 2 * stage_count.bit_length() / stage_count)
         branch = (step.when.step_index, step.when.expected_value) if step.when else (index, True)
         wait_seconds = step.delay_before_seconds + (step.when.wait_seconds if step.when else 0)
         active_seconds = step.duration_seconds if step.runs_full_duration else 0.0
-        seconds_by_branch[branch] += expected_run_fraction * (wait_seconds + active_seconds)
+        seconds_by_branch[branch] += max_run_fraction * (wait_seconds + active_seconds)
     step_indexes = {index for index, _ in seconds_by_branch}
     durations = [max(seconds_by_branch[index, True], seconds_by_branch[index, False]) for index in step_indexes]
     needed_seconds = resolved.iterations * (max(durations) if resolved.steps_in_parallel else sum(durations))
     if resolved.rollout is not None:
-        stages = len(resolved.rollout.stages)
-        needed_seconds = stages * needed_seconds + (stages - 1) * resolved.rollout.hold_seconds
+        rollout_stage_count = len(resolved.rollout.stages)
+        needed_seconds = (
+            rollout_stage_count * needed_seconds + (rollout_stage_count - 1) * resolved.rollout.hold_seconds
+        )
     deadline = resolved.deadline_seconds
     if needed_seconds > deadline:
         path = (*document.prefix, "spec", "safety", "deadlineSeconds")
@@ -364,7 +374,10 @@ def _check_deadline(document: Document, resolved: ResolvedOrchestration, problem
 def _check_pulses(
     document: Document, model: ChaosOrchestration, variants_by_step: Sequence[list[StepVariant]], problems: Problems
 ) -> None:
-    """Check that each fault's first pulse begins before its step ends, or the fault would never be active."""
+    """Check that each pulsed fault (one that is switched on and off repeatedly) starts before its step ends.
+
+    Otherwise, the fault would never be active.
+    """
     step_paths = (step_path for step_path, _ in iter_spec_entries(_mapping_at(document.data, "spec"), "steps"))
     for step_path, (step, variants, _) in zip(
         step_paths, iter_step_branches(model.spec.steps, variants_by_step), strict=True
@@ -383,7 +396,7 @@ def _check_pulses(
 
 
 def _check_bisections(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
-    """Check that the experiment's settings suit the steps that vary a fault's strength (`search`, `ramp`)."""
+    """Check that the experiment's settings are compatible with its steps that have `search` or `ramp`."""
     path = (*document.prefix, "spec")
     if resolved.steps_in_parallel and any(
         step.get("search") or step.get("ramp")
@@ -422,6 +435,7 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
 
 
 def _check_rollout(document: Document, resolved: ResolvedOrchestration, problems: Problems) -> None:
+    """Check that the experiment's settings allow a *rollout*, which repeats the steps on more and more nodes."""
     if resolved.rollout is None:
         return
     has_bisection = any(step.stage is not None for step in resolved.steps)

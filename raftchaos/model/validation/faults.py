@@ -1,8 +1,8 @@
 """Validation and resolution of the faults in scenarios and steps.
 
-A step names a fault type or a scenario, or lists its faults inline. Its parameters override those of the scenario, and
-the merged parameters are validated against the model of each fault type. A *raw* step is the document's plain data for
-that step.
+A *scenario* is a named, reusable list of faults. A step names a fault type or a scenario, or lists its faults inline.
+The step's parameters override those of the scenario, and the merged parameters are validated against the model class of
+each fault type. A *raw* step is the document's plain data for that step.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from raftchaos.model.state.resolved import ResolvedFault
 from raftchaos.records.record import is_plain
 
 ScenarioTable = Mapping[str, tuple[ResolvedFault, ...] | None]
-"""The faults of each ChaosScenario by name. An invalid scenario maps to None, and is reported where it is defined."""
+"""The faults of each ChaosScenario, by name. An invalid scenario maps to None; its problems are already reported."""
 
 _POD_FIELD_HINTS: Final = {name: f"`targetPods: {{{name}: …}}`" for name in ("container", "port")}
 """Hints for settings that other tools treat as fault parameters, but that raftchaos expects in `targetPods`."""
@@ -60,10 +60,10 @@ def resolve_fault_list(
 ) -> tuple[ResolvedFault, ...] | None:
     """Validate the list of faults at `context.path`, in a scenario or a step. Return None if any fault is invalid.
 
-    With `in_pods`, the faults need not name a target, because the step's pods are the target.
+    If `in_pods` is true, the step targets Kubernetes pods, so the faults need not name a target of their own.
     """
     resolved: list[ResolvedFault] = []
-    problem_count = len(context.problems.recorded)
+    initial_problem_count = len(context.problems.recorded)
     for index, fault in enumerate(faults):
         if not isinstance(fault, Mapping) or not isinstance(fault.get("type"), str):
             continue  # Structural validation reports this.
@@ -91,11 +91,12 @@ def resolve_fault_list(
             )
             if (
                 _validate_parameters(context, (*path, "parameters"), type_, effective_parameters) is not None
-                # Only the written parameters are stored. Defaults are filled in after a step's overrides are merged.
+                # Store only the parameters that the document gives. Defaults are added after merging a step's
+                # overrides.
                 and check_serializable(context, (*path, "parameters"), known_parameters)
             ):
                 resolved.append(ResolvedFault(type_, known_parameters))
-    has_new_problems = len(context.problems.recorded) > problem_count
+    has_new_problems = len(context.problems.recorded) > initial_problem_count
     return None if has_new_problems or len(resolved) != len(faults) else tuple(resolved)
 
 
@@ -103,14 +104,14 @@ def resolve_step_faults(
     context: ValidationContext, step: Mapping[str, Any], scenarios: ScenarioTable
 ) -> tuple[ResolvedFault, ...] | None:
     """Return the faults of the raw step at `context.path` with complete parameters, or None if it is invalid."""
-    name = step.get("scenario")
+    scenario_name = step.get("scenario")
     inline_faults = step.get("faults")
     parameters = step.get("parameters", {})
-    has_faults = isinstance(inline_faults, list) or (isinstance(name, str) and name != "")
+    has_faults = isinstance(inline_faults, list) or (isinstance(scenario_name, str) and scenario_name != "")
     if not has_faults or not isinstance(parameters, Mapping):
         return None  # Structural validation reports this.
     path = (*context.path, "parameters")
-    problem_count = len(context.problems.recorded)
+    initial_problem_count = len(context.problems.recorded)
     overrides = reject_nulls_and_references(context, path, parameters)
     in_pods = any(step.get(field) for field in POD_TARGET_FIELDS)
     if isinstance(inline_faults, list):
@@ -120,7 +121,7 @@ def resolve_step_faults(
             in_pods=in_pods,
         )
     else:
-        faults = _look_up_scenario(context, str(name), scenarios)
+        faults = _look_up_scenario(context, str(scenario_name), scenarios)
     if faults is None:
         return None
     _check_unknown_parameters(
@@ -128,18 +129,19 @@ def resolve_step_faults(
     )
     resolved: list[ResolvedFault] = []
     for fault in faults:
-        model = FAULTS[fault.type].parameters
-        fault_parameters = {key: value for key, value in overrides.items() if key in document_keys(model)}
-        fault_parameters = model.merge(fault.parameters, fault_parameters)
+        model_class = FAULTS[fault.type].parameters
+        fault_parameters = {key: value for key, value in overrides.items() if key in document_keys(model_class)}
+        fault_parameters = model_class.merge(fault.parameters, fault_parameters)
         if in_pods:
             fault_parameters = _adapt_to_pods(context, path, fault.type, fault_parameters)
-        elif model.requires_pods:
+        elif model_class.requires_pods:
             context.problems.add(
                 context.origin,
                 context.path,
                 f"{fault.type} without target pods",
                 FieldConflict("targetPods or targetServices"),
             )
+        # `calls` names an external host. It selects the calls that pods make to that host.
         elif fault_parameters.get("calls"):
             context.problems.add(
                 context.origin,
@@ -150,17 +152,17 @@ def resolve_step_faults(
         complete_parameters = _validate_parameters(context, path, fault.type, fault_parameters)
         if complete_parameters is not None and check_serializable(context, path, complete_parameters):
             resolved.append(ResolvedFault(fault.type, complete_parameters, FAULTS[fault.type].kind == "oneShot"))
-    return tuple(resolved) if len(context.problems.recorded) == problem_count else None
+    return tuple(resolved) if len(context.problems.recorded) == initial_problem_count else None
 
 
 def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameters: dict[str, Any]) -> dict[str, Any]:
-    """Check that a fault can target pods, and return its parameters for that case.
+    """Check that a fault can target pods, and return its parameters with the defaults for pods.
 
-    The parameters must not name a target of their own. Without a process selection, the fault affects all processes of
-    the pods.
+    The parameters must not name a target of their own. If they do not select specific processes, the fault affects all
+    processes of the pods.
     """
-    model = FAULTS[type_].parameters
-    if not model.supports_pods:
+    model_class = FAULTS[type_].parameters
+    if not model_class.supports_pods:
         supported_types = [name for name in FAULTS if FAULTS[name].parameters.supports_pods]
         context.problems.add(
             context.origin,
@@ -168,7 +170,8 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             f"{type_}, which cannot target pods",
             FieldConflict(format_choices(supported_types)),
         )
-    if type_ == "tls_handshake" and not parameters.get("calls"):  # Pods present their own certificates.
+    # Pods present their own certificates on incoming connections, so this fault needs the pods' outgoing `calls`.
+    if type_ == "tls_handshake" and not parameters.get("calls"):
         context.problems.add(
             context.origin,
             path,
@@ -183,7 +186,7 @@ def _adapt_to_pods(context: ValidationContext, path: Path, type_: str, parameter
             context.problems.add(
                 context.origin, (*path, name), "a target other than the step's pods", FieldConflict(expected)
             )
-    return model.with_pod_defaults(parameters)
+    return model_class.with_pod_defaults(parameters)
 
 
 def _look_up_scenario(
@@ -213,7 +216,10 @@ def _check_unknown_parameters(
     types: list[str],
     location_hints: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Report parameters that none of the fault types has. `location_hints` says where misplaced ones belong."""
+    """Report parameters that belong to none of the fault types in `types`.
+
+    `location_hints` maps the name of a misplaced parameter to the place in the document where it belongs.
+    """
     valid_keys = tuple(dict.fromkeys(name for type_ in types for name in FAULTS[type_].parameters.field_names()))
     for key in parameters:
         if key not in valid_keys:
@@ -227,6 +233,7 @@ def _check_unknown_parameters(
 def _validate_parameters(
     context: ValidationContext, path: Path, type_: str, parameters: Mapping[str, Any]
 ) -> dict[str, Any] | None:
+    """Validate a fault's parameters. Return them with all defaults filled in, or None if they are invalid."""
     model = parse_model(FAULTS[type_].parameters, parameters, context.report, path)
     return None if model is None else model.to_document()
 
@@ -234,7 +241,8 @@ def _validate_parameters(
 def check_serializable(context: ValidationContext, path: Path, parameters: Mapping[str, Any]) -> bool:
     """Report parameters that the replicated log cannot store. Return True if all of them can be stored.
 
-    The parameters of a plug-in and the body of a message are untyped, so they can contain any number.
+    Model validation does not cover the parameters of a plug-in or the body of a message, because both are untyped. They
+    can therefore contain a number that is not finite or needs more than 64 bits.
     """
     invalid_keys = [key for key, value in parameters.items() if not is_plain({key: value}, limits.MAX_DOCUMENT_DEPTH)]
     for key in invalid_keys:
@@ -250,10 +258,11 @@ def check_serializable(context: ValidationContext, path: Path, parameters: Mappi
 def reject_nulls_and_references(
     context: ValidationContext, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
 ) -> dict[str, Any]:
-    """Report parameters that contain a null or a secret reference (`valueFrom`), and return the others.
+    """Report parameters that contain a null or a secret reference (`valueFrom`), and return the other parameters.
 
-    Nulls are rejected because an empty `hosts:` would otherwise select every host. They are allowed only inside the
-    parameter named by `body_key`, which is sent as it is. Secret references are allowed only in `headers`.
+    A null is rejected because it would otherwise count as an absent field. For example, `hosts:` without a value would
+    select every host. Nulls are allowed only inside the parameter named by `body_key`, which holds a message body that
+    is sent unchanged. Secret references are allowed only in `headers`.
     """
     accepted_parameters: dict[str, Any] = {}
     for key, value in parameters.items():

@@ -1,13 +1,14 @@
 """Validation and resolution of probes, hooks and assertions.
 
 A *probe* is a repeated check of a service's health. A *hook* is an action before or after the faults, and an
-*assertion* is a condition on the whole task. A *stage* is one step of a `search`, which tries a fault at several
-strengths.
+*assertion* is a condition on the whole experiment. A step with `search` tries a fault at several strengths, and expands
+into one *stage* per strength.
 
-Each probe type has models that validate `parameters` and `expect` and supply their defaults. Further checks reject
-settings with which a probe could never reach a result. A hook is validated and stored like a probe.
+Each probe type has model classes that validate `parameters` and `expect` and supply their defaults. Further checks
+reject settings with which a probe could never reach a result. A hook is validated and stored like a probe.
 
-Assertions are checked against the experiment's probes and steps, to reject those that could never be decided.
+Assertions are checked against the experiment's probes and steps. An assertion is rejected if the experiment could never
+show whether it holds.
 """
 
 from __future__ import annotations
@@ -35,7 +36,8 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
 _HOOK_RETRY_SECONDS: Final = 5.0
-_TRAFFIC_MARGIN_SECONDS: Final = 5  # Real requests arrive unevenly.
+# The extra time that a traffic probe needs, because real requests arrive unevenly.
+_TRAFFIC_MARGIN_SECONDS: Final = 5
 _BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
 _PASSIVE_PROBE_TYPES: Final = ("traffic", "health")
 """The probe types that evaluate existing measurements instead of checking the service themselves."""
@@ -44,16 +46,17 @@ ProbeArguments = Mapping[str, Mapping[str, Any]]
 
 
 def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) -> ProbeArguments | None:
-    """Validate the `parameters` and `expect` of the raw probe or hook at `context.path`.
+    """Validate the `parameters` and `expect` of the unparsed probe or hook at `context.path`.
 
-    Return None if they are invalid, or if the probe has a structural error, which structural validation reports.
+    Return None if either section is invalid. Also return None if the probe's type is unknown or a section is not a
+    mapping. Those two errors are reported when the document is validated against its model class.
     """
     type_ = probe.get("type")
     if not isinstance(type_, str) or type_ not in PROBES:
         return None
     probe = hoist_hiccup_seconds(probe)
     arguments: dict[str, Mapping[str, Any]] = {}
-    problem_count = len(context.problems.recorded)
+    initial_problem_count = len(context.problems.recorded)
     for section, model_class in (("parameters", probe_type(type_).parameters), ("expect", probe_type(type_).expect)):
         raw_section = probe.get(section, {})
         path = (*context.path, section)
@@ -66,9 +69,10 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
         if model is not None:
             arguments[section] = model.to_document()
             check_serializable(context, path, arguments[section])
-    # A section is missing if one of its expressions failed. That problem was reported earlier.
+    # `arguments` lacks a section if a `{{ ... }}` expression in that section could not be evaluated. That problem was
+    # reported before this call, so comparing the problem counts does not detect it.
     is_complete = len(arguments) == 2
-    return arguments if is_complete and len(context.problems.recorded) == problem_count else None
+    return arguments if is_complete and len(context.problems.recorded) == initial_problem_count else None
 
 
 def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
@@ -115,17 +119,18 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
 
 def min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return how long a stage must last for this probe to determine whether the service survives it."""
-    # A burst of failures is measured from its first sample to its last, so a margin is added to `hiccup_seconds`.
+    # `hiccup_seconds` is the longest burst of failures that the probe tolerates. A burst is measured from its first
+    # failed sample to its last, so the probe needs extra time to detect a longer burst.
     return probe.hiccup_seconds + (_TRAFFIC_MARGIN_SECONDS if probe.type == "traffic" else 2 * probe.interval_seconds)
 
 
 def check_thresholds(
     context: ValidationContext, probe: ResolvedProbe, steps: Sequence[ResolvedStep], recover_within_seconds: float
 ) -> None:
-    """Report timings with which a probe could never reach a result.
+    """Report timing settings with which a probe could never reach a result.
 
-    These are a latency threshold above the timeout, a step that ends before it can be evaluated, and a
-    `successThreshold` that takes longer than the time allowed for recovery.
+    There are three cases: the latency threshold exceeds the timeout, a step is too short to be evaluated, or
+    `successThreshold` consecutive checks take longer than the time allowed for recovery.
     """
     max_latency_ms = probe.expect.get("belowMs")
     timeout = probe.timeout_seconds
@@ -178,7 +183,10 @@ def check_assertion(
     experiment: ResolvedOrchestration,
     probe_names: Sequence[str],
 ) -> None:
-    """Report an assertion that could never be decided. `probe_names` lists the probes that the document declares."""
+    """Report an assertion that the experiment could neither confirm nor refute.
+
+    `probe_names` lists the probes that the document declares.
+    """
     total_seconds = sum(step.delay_before_seconds + step.duration_seconds for step in experiment.steps)
     needed_seconds = {
         AssertionKind.DETECTS: assertion.threshold,

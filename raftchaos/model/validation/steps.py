@@ -1,13 +1,15 @@
 """Validation and resolution of three features of steps: conditions, nested experiments, and pod targets.
 
-A `when` condition is attached to every resolved step that it governs, and is evaluated once in advance to find errors.
+One step of a document can expand into several resolved steps, and its `when` condition is attached to each of them.
+Validation evaluates each condition once with placeholder results, to find errors in the expression.
 
-A step with the field `orchestration` is replaced by all steps of that other, *nested* experiment.
+A step can name another experiment in its field `orchestration`. The step is then replaced by all steps of that *nested*
+experiment.
 
 A step can select Kubernetes pods itself. If it does not, it inherits the selection of its experiment's spec.
 
-A *raw* step or spec is the document's plain data. A *variant* of a step is its faults at one strength of a `ramp` or
-`search`; any other step has a single variant.
+A *raw* step or spec is the document's plain data. A step with `ramp` or `search` tries its faults at several strengths,
+and has one *variant* per strength. An ordinary step has a single variant.
 """
 
 from __future__ import annotations
@@ -43,16 +45,16 @@ _MODES_FOR_PODS: Final = ("parallel", "sequential")
 def iter_step_branches(
     steps: Sequence[Step], variants_by_step: Sequence[list[StepVariant]]
 ) -> Iterator[tuple[UnconditionalStep, list[StepVariant], Condition | None]]:
-    """Yield each step, followed by its `else` step if it has one, with its variants and its condition."""
+    """Yield a tuple (step, variants, condition) for each step, and then for its `else` step if it has one."""
     remaining_variants = iter(variants_by_step)
-    index = 0
+    resolved_index = 0
     for step in steps:
-        when = None if step.when is None else Condition(index, step.when, wait_seconds=step.wait_seconds)
+        when = None if step.when is None else Condition(resolved_index, step.when, wait_seconds=step.wait_seconds)
         yield step, (variants := next(remaining_variants)), when
-        index += len(variants)
+        resolved_index += len(variants)
         if step.else_ is not None and when is not None:
             yield step.else_, (variants := next(remaining_variants)), replace(when, expected_value=False)
-            index += len(variants)
+            resolved_index += len(variants)
 
 
 def variables_in_conditions(steps: Sequence[ResolvedStep], variables: Mapping[str, Any]) -> dict[str, Any]:
@@ -68,19 +70,26 @@ def check_conditions(context: ValidationContext, spec: Mapping[str, Any], resolv
 
     `context.path` is the path of the spec.
     """
-    probes = [
+    # The placeholder results show one successful check per probe. A probe type that has a `found_description` also
+    # measures a number that conditions can read, so its placeholder needs a value.
+    placeholder_probe_results = [
         StoredProbeSummary(probe.name, total=1, latest_value=1.0 if probe_type(probe.type).found_description else None)
         for probe in resolved.steady_state
     ]
-    outcomes = [EarlierStep(step.name, "succeeded", 1) for step in resolved.steps]
+    # The 1 is the number of times that the step's faults took effect.
+    placeholder_step_outcomes = [EarlierStep(step.name, "succeeded", 1) for step in resolved.steps]
     step_paths = [step_path for step_path, step in iter_spec_entries(spec, "steps") if step.get("when") is not None]
     conditions = dict.fromkeys(step.when for step in resolved.steps if step.when and step.when.expected_value)
     for step_path, condition in zip(step_paths, conditions, strict=True):
         try:
             evaluate_condition(
-                condition.expression, spec.get("variables", {}), outcomes[: condition.step_index], probes
+                condition.expression,
+                spec.get("variables", {}),
+                placeholder_step_outcomes[: condition.step_index],
+                placeholder_probe_results,
             )
         except ExpressionError as error:
+            # `error.found` describes the invalid value, and `error.word` is a name that may be misspelled.
             actual = f"{condition.expression[:MAX_EXPRESSION_CHARS_SHOWN]}: {error.found}"
             path = (*context.path, *step_path, "when")
             context.problems.add(context.origin, path, actual, error.violation, word=error.word)
@@ -90,9 +99,9 @@ class NestedExperiment(NamedTuple):
     """The parts of an experiment that another experiment needs in order to use it as a step."""
 
     steps: tuple[ResolvedStep, ...]
-    """The experiment's steps. Empty if it is invalid, which is reported where it is defined."""
+    """The experiment's steps. Empty if the experiment is invalid, in which case its problems are already reported."""
     forbidden_fields: str = ""
-    """The comma-separated fields of this experiment that are allowed only in a top-level experiment."""
+    """The comma-separated names of the fields that this experiment sets but that a nested experiment must not set."""
 
 
 NestedExperiments = Mapping[str, NestedExperiment]
@@ -103,8 +112,8 @@ def as_nested_experiment(spec: Mapping[str, Any], resolved: ResolvedOrchestratio
     if resolved is None:
         return NestedExperiment(())
     forbidden_keys = [key for key in spec if key not in _NESTED_SPEC_FIELDS]
-    conditions = ["when"] if any(step.when for step in resolved.steps) else []
-    return NestedExperiment(resolved.steps, ", ".join([*forbidden_keys, *conditions]))
+    condition_keys = ["when"] if any(step.when for step in resolved.steps) else []
+    return NestedExperiment(resolved.steps, ", ".join([*forbidden_keys, *condition_keys]))
 
 
 def nested_experiment_names(spec: Mapping[str, Any]) -> set[str]:
@@ -116,7 +125,7 @@ def nested_experiment_names(spec: Mapping[str, Any]) -> set[str]:
 def expand_nested_step(
     context: ValidationContext, step: Mapping[str, Any], nested: NestedExperiments
 ) -> list[StepVariant] | None:
-    """Return the faults of each step of the experiment that a raw step refers to, or None if there is a problem."""
+    """Return one variant for each step of the nested experiment that a raw step names, or None on an error."""
     name = step["orchestration"]
     path = (*context.path, "orchestration")
     if extra_keys := [key for key in step if key not in _NESTING_STEP_FIELDS]:
@@ -148,7 +157,11 @@ def expand_nested_step(
 
 
 def embed_nested_step(name: str, step: ResolvedStep, disarm: tuple[str, ...], when: Condition | None) -> ResolvedStep:
-    """Return a step of a nested experiment as it runs in place of the outer step `name`."""
+    """Return a step of a nested experiment, adapted to replace the outer step called `name`.
+
+    `disarm` names the safety nets (built-in protections) that the outer experiment switches off. `when` is the outer
+    step's condition.
+    """
     return replace(step, name=f"{name}: {step.name}", disarmed_safety_nets=disarm, when=when)
 
 
@@ -162,7 +175,7 @@ def check_step_count(context: ValidationContext, count: int) -> None:
 
 
 def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return a raw step with the pod targets of its spec, unless it has its own."""
+    """Return the raw step with the spec's pod targets added, or unchanged if the step has its own pod targets."""
     if any(step.get(name) for name in POD_TARGET_FIELDS):
         return step
     return {**step, **{name: spec.get(name) for name in POD_TARGET_FIELDS}}
@@ -170,9 +183,9 @@ def inherit_pod_targets(step: Mapping[str, Any], spec: Mapping[str, Any]) -> Map
 
 def resolve_pod_rules(step: UnconditionalStep, spec: OrchestrationSpec, namespace: str) -> tuple[PodRule, ...]:
     """Return the rules that select a step's pods. The result is empty if the step targets nodes."""
-    owner = step if step.target_pods or step.target_services else spec
-    pods = [owner.target_pods] if owner.target_pods else []
-    return tuple(selection.to_rule(namespace) for selection in [*pods, *owner.target_services])
+    step_or_spec = step if step.target_pods or step.target_services else spec
+    pod_selections = [step_or_spec.target_pods] if step_or_spec.target_pods else []
+    return tuple(selection.to_rule(namespace) for selection in [*pod_selections, *step_or_spec.target_services])
 
 
 def check_pod_targets(
