@@ -1,8 +1,9 @@
 """Latency and error measurement for *opaque* connections, whose protocol is not parsed.
 
 In Redis, PostgreSQL, MySQL and most other protocols, client and server take turns. Latency and hangs can therefore be
-measured without a parser. An *exchange* lasts from the first bytes of a request to the first bytes of its response. A
-few patterns recognize requests that expect no prompt response, and responses that report an outage.
+measured without a parser. An *exchange* lasts from the first bytes of a request to the first bytes of its response.
+Regular expressions recognize two special cases: requests that the server answers late or never, and responses that
+report an outage.
 """
 
 from __future__ import annotations
@@ -13,12 +14,18 @@ from typing import Final
 from raftchaos.proxy.stats.counters import SecondCounters
 
 _LARGE_READ_BYTES: Final = 4 * 1024
-"""A read of this size suggests that the client is still sending its request, as in an upload."""
-_GOODBYE_SECONDS: Final = 0.01
-"""A client that half-closes this soon after sending data was logging out, and expects no response."""
+"""A read of at least this size suggests that the client is still sending its request, as in an upload.
 
-_BROKER_GREETING: Final = re.compile(rb"AMQP|\x10.{1,4}\0[\4\6]MQ|STOMP\n|CONNECT[\n ]|SSH-", re.DOTALL)
-"""The first bytes of AMQP, MQTT, STOMP, NATS and SSH, whose clients send acknowledgments that get no response."""
+This is also the number of bytes that are searched for patterns at the start of a request or the end of a response.
+"""
+_GOODBYE_SECONDS: Final = 0.01
+"""A client that half-closes within this time after sending data is assumed to log out, and to expect no response."""
+
+_ACKNOWLEDGING_CLIENT_GREETING: Final = re.compile(rb"AMQP|\x10.{1,4}\0[\4\6]MQ|STOMP\n|CONNECT[\n ]|SSH-", re.DOTALL)
+"""The first bytes that a client sends in AMQP, MQTT, STOMP, NATS and SSH.
+
+These clients later send acknowledgments, which get no response and would look like unanswered requests.
+"""
 _NO_PROMPT_RESPONSE: Final = re.compile(
     rb"\r\n(?:B[LRZ][A-Z]+|BLOCK|REPLCONF)\r\n"  # Redis: blocking commands, and a replica's acknowledgment
     rb"| noreply\r\n"  # memcached
@@ -34,7 +41,7 @@ _POSTGRESQL_OUTAGE_ERROR: Final = re.compile(
 """An ErrorResponse whose SQLSTATE means that the server cannot serve the request."""
 _OUTAGE_RESPONSE: Final = re.compile(
     rb"(?:\+[A-Z]+\r\n)*-(?:LOADING|READONLY|OOM|CLUSTERDOWN|MASTERDOWN|NOREPLICAS|BUSY|TRYAGAIN|MISCONF|ERR max) "
-    rb"|(?:R\0\0\0\x08\0{4})?%b"  # PostgreSQL terminates or rejects a session.
+    rb"|(?:R\0\0\0\x08\0{4})?%b"  # PostgreSQL: the server terminates or rejects a session
     rb"|..\0.\xff(?:%b)"  # MySQL: disk full, too many connections, shutdown, locks, read only, interrupted
     % (
         _POSTGRESQL_OUTAGE_ERROR.pattern,
@@ -44,9 +51,12 @@ _OUTAGE_RESPONSE: Final = re.compile(
 )
 """Database errors that correspond to an HTTP 5xx status. Errors such as a duplicate key are normal responses."""
 _READY_AFTER_ERROR: Final = (b"\0\0Z\0\0\0\5I", b"\0\0Z\0\0\0\5E")
-"""The end of a PostgreSQL ErrorResponse followed by ReadyForQuery. Checking for it avoids scanning result rows."""
+"""The end of a PostgreSQL ErrorResponse, followed by ReadyForQuery.
+
+Only a response with this ending is searched for an error, so that ordinary result rows are not scanned.
+"""
 _PROMPT_RESPONSE_SECONDS: Final = 0.1
-"""A response that arrives faster than this is counted even if its request matches `_NO_PROMPT_RESPONSE`."""
+"""A response that arrives within this time is measured even if its request matches `_NO_PROMPT_RESPONSE`."""
 
 
 class OpaqueExchangeTimer:
@@ -70,9 +80,10 @@ class OpaqueExchangeTimer:
         self._request_prefix = b""
         self._bytes_spliced = False  # Whether the kernel has forwarded client data since the last poll.
         self._client_said_goodbye = False  # Whether the client half-closed right after its last data.
-        self._request_time_at_last_poll = 0.0  # This is set only after the client has half-closed.
-        # If the client may later send data that gets no response, only the first exchange is measured. That is always
-        # possible with TLS, because the protocol inside is unknown.
+        # `_request_time` at the last poll, or 0 if the client had not half-closed by then.
+        self._request_time_at_last_poll = 0.0
+        # If the client may later send data that gets no response, only the first exchange is measured. This applies to
+        # all TLS connections, because the protocol inside is unknown.
         self._first_exchange_only = tls
 
     @property
@@ -81,10 +92,15 @@ class OpaqueExchangeTimer:
         return bool(self._request_prefix) and not self._first_exchange_only
 
     def on_client_data(self, data: bytes, now: float) -> None:
-        """Start timing a request, unless the data continues the pending one."""
+        """Start timing a request, unless the data continues the pending one.
+
+        A large read restarts the timer, so that the time spent on an upload does not count as latency.
+        """
         if not self._request_time or len(data) >= _LARGE_READ_BYTES or _NO_PROMPT_RESPONSE.search(self._request_prefix):
             if not self._request_prefix:
-                self._first_exchange_only = self._first_exchange_only or _BROKER_GREETING.match(data) is not None
+                self._first_exchange_only = (
+                    self._first_exchange_only or _ACKNOWLEDGING_CLIENT_GREETING.match(data) is not None
+                )
             self._request_time = now
             self._request_prefix = data[:_LARGE_READ_BYTES]
 
@@ -99,7 +115,7 @@ class OpaqueExchangeTimer:
         return True
 
     def on_spliced(self) -> None:
-        """Record that the kernel has forwarded client data with splice(2), so that this timer has not seen it."""
+        """Record that client data has bypassed this timer, because the kernel forwarded it with splice(2)."""
         self._bytes_spliced = True
 
     def on_client_close(self, now: float) -> None:
@@ -107,11 +123,12 @@ class OpaqueExchangeTimer:
         self._client_said_goodbye = now - self._request_time < _GOODBYE_SECONDS
 
     def abandon_request(self, *, orderly: bool = False) -> None:
-        """Count the pending request as unanswered, because no response can arrive anymore.
+        """Discard the pending request because no response can arrive anymore. Count a failure if one was expected.
 
         Args:
-            orderly: Whether the client closed first and the server followed. This is normal for a server that never
-                responds, such as a log collector.
+            orderly: Whether the client closed the connection first, and the server closed it afterward. Such a close
+                counts as a failure only if the service has responded before, because some services, such as log
+                collectors, never respond.
         """
         if self._awaits_response and (self._counts.service_has_responded or not orderly):
             self._counts.record_opaque_failure(self._protocol)
@@ -119,6 +136,8 @@ class OpaqueExchangeTimer:
 
     def poll(self, now: float, *, client_closed: bool) -> float:
         """Return how many seconds the client has been waiting for a response, or 0. Call this once per second.
+
+        The result is always 0 for a service that has never responded.
 
         Args:
             client_closed: Whether the client has half-closed. The client may still be reading, so its request is

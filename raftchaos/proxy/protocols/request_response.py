@@ -4,8 +4,9 @@ A fault can reject a request with an error in the server's own format. The filte
 first byte, even without a fault, so that a fault can start on a connection that has been open for hours.
 
 A *toxic* is the state and behavior of one fault on one connection. A *fragment* is a sequence of consecutive bytes of
-one message. After a parse error, the connection becomes *opaque*: its bytes are relayed without parsing. Methods do no
-I/O: they append commands, such as "send these bytes", to the list `out`.
+one message. After a parse error, the connection becomes *opaque*: its bytes are relayed without parsing. UPSTREAM is
+the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O: they append commands, such
+as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -22,10 +23,19 @@ from raftchaos.proxy.stats.command_timer import CommandTimer
 
 
 class ProtocolError(Exception):
-    """The bytes belong to another protocol, or to a mode of this one in which requests cannot be delimited."""
+    """The bytes cannot be parsed.
+
+    Either they belong to another protocol, or the connection is in a mode that hides request boundaries, such as TLS.
+    """
 
     def __init__(self, counter: str = "unread_other") -> None:
-        """Create the error. Faults count the unparsable connection under the name `counter`, which gives the reason."""
+        """Create the error.
+
+        Args:
+            counter: The name of the counter that each active fault increments for the unparsable connection. The name
+                states why the proxy could not read it: for example, "unread_tls" for TLS, or "unread_other" for any
+                cause without its own counter.
+        """
         self.counter = counter
 
 
@@ -41,7 +51,7 @@ class RequestParser(Protocol):
     """An incremental parser that splits a client's byte stream into request fragments."""
 
     buffer: bytes
-    """The bytes of an incomplete header or element, which cannot be parsed yet."""
+    """The bytes that were received but cannot be parsed yet, such as an incomplete header."""
 
     def feed(self, data: bytes) -> Iterator[RequestFragment]:
         """Yield the fragments that `data` completes.
@@ -77,14 +87,15 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self.command_timer = pipeline.command_timer = CommandTimer()
         """Measures the time from each request to its response."""
         self._request_parser = requests
-        self._flushed_bytes = 0  # The length of the prefix of the parser's buffer that was already relayed.
+        # The number of bytes at the start of the parser's buffer that were already relayed.
+        self._flushed_bytes = 0
         self._consumed_bytes = 0  # The number of bytes of the current read that have been handled.
         self._discarding_request = False  # Whether the current request is withheld from the server.
         self.toxics: list[Toxic] = []
         """The active toxics that act on this protocol."""
         self.is_unparsable = self.must_reset = False
         self.unparsable_counter = "unread_other"
-        """The name under which faults count this connection if parsing has failed. See `ProtocolError`."""
+        """The name of the counter that records why parsing failed. It is copied from `ProtocolError.counter`."""
         self.close_mode: CloseMode | None = None
 
     # ---- Protocol-specific hooks
@@ -136,7 +147,11 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
 
     def injected_state(self, request: Any) -> Any:
-        """Return the server state to report in response to the request, or None to report the real state."""
+        """Return the first toxic's override for a query about the server's state, or None if no toxic has one.
+
+        The form of the override depends on the protocol: it is a replacement SQL query, or a function that rewrites the
+        server's response.
+        """
         return next(
             (state for toxic in self.toxics if (state := toxic.override_state_query(request)) is not None), None
         )
@@ -148,6 +163,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
     # ---- Data
 
     def observe(self, direction: int, data: bytes, now: float) -> None:
+        """Parse data that the caller relays unchanged, and update the latency measurements."""
         self.command_timer.now = now
         self._try_parse_passively(direction, data)
         if direction == DOWNSTREAM:
@@ -181,7 +197,8 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self.command_timer.now = now
         if direction == UPSTREAM and self.pipeline.opaque_timer is not None:
             self.pipeline.opaque_timer.on_client_data(data, now)
-        # Toxics that act only on bytes do not need this filter.
+        # `self.toxics` holds only the toxics for this protocol. Toxics that act on raw bytes run later, in the
+        # pipeline.
         if not (self.toxics or self.has_pending_work):
             self._try_parse_passively(direction, data)
             self.pipeline.emit(direction, None, data, now, out)
@@ -196,7 +213,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         except ProtocolError as error:
             self.unparsable_counter = error.counter
             self.is_unparsable = True
-            # Without parsing, the filter cannot finish a change that a fault has begun.
+            # If a fault's change is only half done, it cannot be finished without parsing, so the connection is reset.
             self.must_reset = self.has_pending_work
             self.pipeline.emit(direction, None, (unsent_data + data)[self._consumed_bytes :], now, out)
 
@@ -207,10 +224,11 @@ class RequestResponseFilter(ProtocolFilter, ABC):
     def forward(
         self, direction: int, data: bytes, now: float, out: list[Command], *, length: int | None = None
     ) -> None:
-        """Send `data` for the next fragment of the current read.
+        """Send `data`, and mark the next fragment of the current read as handled.
 
         Args:
-            length: The original length of the fragment, if `data` replaces it.
+            data: The fragment itself, or its replacement.
+            length: The length of the original fragment, if `data` is a replacement.
         """
         self._consumed_bytes += len(data) if length is None else length
         self.pipeline.emit(direction, None, data, now, out)

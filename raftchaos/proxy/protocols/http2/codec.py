@@ -16,7 +16,7 @@ import hpack
 from raftchaos import limits
 
 _MAX_FRAMES_PER_HEADER_BLOCK: Final = 64
-"""The limit on the frames of one header block. Only an attacker sends more."""
+"""The maximum number of frames in one header block. Only an attacker sends more."""
 _MAX_DYNAMIC_TABLE_BYTES: Final = 64 * 1024
 """The limit on the size of HPACK's dynamic table."""
 
@@ -41,9 +41,9 @@ _STREAM_ID_MASK: Final = 0x7FFFFFFF
 _SETTING_BYTES: Final = 6
 _SETTINGS_HEADER_TABLE_SIZE: Final = 1
 _DEFAULT_MAX_FRAME_BYTES: Final = 16_384
-"""The payload size that every receiver must accept (RFC 9113, 4.2)."""
+"""The initial maximum size of a frame's payload. Every receiver must accept this size (RFC 9113, 4.2)."""
 
-# At lower levels, hpack logs every header with its value.
+# At log levels below WARNING, hpack would log the name and value of every header field.
 logging.getLogger("hpack").setLevel(logging.WARNING)
 
 HeaderList = list[tuple[bytes, bytes]]
@@ -55,7 +55,10 @@ class Http2ParseError(ValueError):
 
 
 class Frame(NamedTuple):
-    """A complete frame, a header block with all its CONTINUATION frames, or a received part of a DATA frame."""
+    """A complete frame, a header block with all its CONTINUATION frames, or one part of a DATA frame.
+
+    A DATA frame can arrive in several parts. `is_first_part` and `is_last_part` are always true for other frames.
+    """
 
     kind: int
     flags: int
@@ -101,7 +104,10 @@ class FrameReader:
 
     @property
     def buffer(self) -> bytes:
-        """The bytes of an incomplete frame other than DATA or, after an error, all unparsed bytes."""
+        """The bytes that were received but not yet yielded.
+
+        They are normally the start of an incomplete frame. After a parse error, they are all the unparsed bytes.
+        """
         return self._buffer[self._offset :]
 
     @property
@@ -110,10 +116,10 @@ class FrameReader:
         return self._data_frame is not None
 
     def feed(self, data: bytes) -> Iterator[Frame]:
-        """Yield the frames that `data` completes or, in the case of DATA, continues.
+        """Yield each frame that `data` completes. Yield a DATA frame in parts, as its bytes arrive.
 
         Raises:
-            Http2ParseError: The stream is malformed, exceeds a limit or uses server push.
+            Http2ParseError: The bytes are malformed, exceed a limit or use server push.
         """
         self._buffer = self.buffer + data
         self._offset = 0
@@ -146,7 +152,7 @@ class FrameReader:
         return Frame(kind, flags, stream_id, data[offset + _FRAME_HEADER_BYTES : end], data[offset:end])
 
     def _read_preface(self) -> Frame | None:
-        """Return the connection preface as if it were a frame of stream 0, so that callers relay it unchanged."""
+        """Return the connection preface as a dummy PRIORITY frame of stream 0, which callers relay unchanged."""
         received_preface = self.buffer[: len(self._preface)]
         if not self._preface.startswith(received_preface):
             raise Http2ParseError("invalid connection preface")
@@ -192,7 +198,7 @@ class FrameReader:
         )
 
     def _read_header_block(self, flags: int, stream_id: int, end: int) -> Frame | None:
-        """Return the header block whose HEADERS frame ends at `end`, or None if CONTINUATION frames are missing."""
+        """Return the header block whose HEADERS frame ends at `end`, or None if the block is still incomplete."""
         data = self._buffer
         start = self._offset
         block = _header_block_fragment(data[start + _FRAME_HEADER_BYTES : end], flags)
@@ -247,7 +253,11 @@ class HeaderBlockDecoder:
             raise Http2ParseError(str(error)) from None
 
     def apply_settings(self, payload: bytes) -> None:
-        """Apply a SETTINGS frame that the receiver of this direction sent. The allowed table size never shrinks."""
+        """Increase the limit on the dynamic table size if a SETTINGS frame asks for it. Never decrease the limit.
+
+        Args:
+            payload: The payload of a SETTINGS frame from the endpoint that receives this direction's header blocks.
+        """
         for position in range(0, len(payload) - _SETTING_BYTES + 1, _SETTING_BYTES):
             identifier, value = struct.unpack_from(">HI", payload, position)
             if identifier == _SETTINGS_HEADER_TABLE_SIZE:
@@ -271,15 +281,16 @@ class DirectionState:
     def __init__(self, preface: bytes) -> None:
         self.reader = FrameReader(preface)
         self.decoder = HeaderBlockDecoder()
-        self.flushed_bytes = 0  # The length of the prefix of the reader's buffer that was already relayed.
+        # The number of bytes at the start of `reader.buffer` that were already relayed.
+        self.flushed_bytes = 0
         self.is_relaying_data_frame = False  # Whether part of a DATA frame has been relayed unchanged.
         self.reencodes_headers = False  # Whether the receiver's HPACK table no longer matches the sender's.
-        self.output: list[bytes] = []  # The bytes to send for the current event.
+        self.output: list[bytes] = []  # The bytes that are ready to be sent.
         self.deferred_frames: list[bytes] = []  # Frames that wait for the end of a partially relayed frame.
 
     @property
     def is_mid_frame(self) -> bool:
-        """Whether a frame has been relayed in part, so that no other frame may be inserted."""
+        """Whether only part of the current frame has been relayed. No other frame may be inserted until it ends."""
         return self.is_relaying_data_frame or self.flushed_bytes > 0
 
     def enqueue(self, data: bytes) -> None:
@@ -310,10 +321,11 @@ def data_frame(stream_id: int, payload: bytes, *, end: bool = False) -> bytes:
 
 
 def headers_frame(stream_id: int, fields: Iterable[tuple[bytes, bytes]], *, end: bool = False) -> bytes:
-    """Return a self-contained header block, so that blocks can be dropped, inserted and reordered.
+    """Return the frames of a header block that does not refer to earlier blocks.
 
-    The block first sets the size of the receiver's dynamic table to 0 (RFC 7541, 6.3). It therefore neither depends on
-    the table's contents nor exceeds the receiver's limit. `end` sets END_STREAM.
+    Such a block stays valid when other blocks are dropped, inserted or reordered. It first sets the size of the
+    receiver's dynamic table to 0 (RFC 7541, 6.3), so it neither depends on the table's contents nor exceeds the
+    receiver's limit on the table size. `end` sets END_STREAM.
     """
     encoder = hpack.Encoder()
     encoder.header_table_size = 0

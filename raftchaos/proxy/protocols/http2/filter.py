@@ -4,8 +4,9 @@ A *toxic* is the state and behavior of one fault on one connection. A toxic that
 to reply in place of the server, to truncate the stream, or to delay it.
 
 Bytes are relayed unchanged until a fault intervenes. From then on the connection is *modified*, and the filter drops
-the frames of any stream that only one endpoint knows. Once a header block has been dropped, inserted, changed or
-delayed, all later blocks in that direction are re-encoded, because HPACK blocks refer to earlier ones (RFC 7541).
+the frames of any stream that is open at only one of the two endpoints. Once a header block has been dropped, inserted,
+changed or delayed, all later blocks in that direction are re-encoded, because HPACK blocks refer to earlier ones (RFC
+7541).
 
 UPSTREAM (0) is the direction from the client to the server, and DOWNSTREAM (1) the opposite, so `1 - direction`
 reverses a direction. Methods append commands, such as "send these bytes", to the list `out`.
@@ -27,6 +28,7 @@ from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseE
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, grpc_to_http_status
 from raftchaos.proxy.stats.counters import ProxyCounters
 
+# The flag of a SETTINGS frame that only acknowledges the other endpoint's settings.
 _ACK = 0x1
 _GRPC_RESPONSE_HEADERS: HeaderList = [(b":status", b"200"), (b"content-type", b"application/grpc")]
 
@@ -52,7 +54,10 @@ class Http2Filter(ProtocolFilter):
     )
 
     def __init__(self, pipeline: Pipeline, stats: ProxyCounters) -> None:
-        """Create a filter that records each stream's duration and equivalent HTTP status in `stats`."""
+        """Create a filter that records the duration and HTTP status of each stream in `stats`.
+
+        A gRPC status is recorded as its HTTP equivalent.
+        """
         self._pipeline = pipeline
         self.stats = stats
         self._now = 0.0
@@ -71,6 +76,7 @@ class Http2Filter(ProtocolFilter):
     # ---- Tracking
 
     def observe(self, direction: int, data: bytes, now: float) -> None:
+        """Parse data that the caller relays unchanged."""
         self._now = now
         state = self._directions[direction]
         try:
@@ -86,7 +92,8 @@ class Http2Filter(ProtocolFilter):
         """Update the connection's state for a frame.
 
         Returns:
-            The frame's stream if it is open, its header fields, and the payload offsets at which gRPC messages end.
+            A tuple of three items: the frame's stream (None if it is not open), the frame's header fields, and the
+            offsets in the frame's payload at which gRPC messages end.
 
         Raises:
             Http2ParseError: A header block is invalid, or too many streams are open.
@@ -148,6 +155,8 @@ class Http2Filter(ProtocolFilter):
                 return
         if not stream.canceled_by_client:
             self.stats.current_second.record_request(stream.head, status, self._now - stream.started_at)
+            # `sampled` says whether the stream is in the share of clients that a fault selects. It is None if no fault
+            # that selects such a share has seen the stream.
             if stream.sampled is not None:
                 self.stats.current_second.record_sample_membership(
                     stream.sampled, status, self._now - stream.started_at
@@ -179,7 +188,8 @@ class Http2Filter(ProtocolFilter):
         """Give the stream the action of the first toxic that selects it, unless the stream already has an action.
 
         Args:
-            can_intercept: Whether the stream has not been forwarded to the server yet.
+            can_intercept: True if the stream has not reached the server yet, so that a toxic can still reply to it or
+                change its request headers.
         """
         stream.offered_to_toxics = True
         if stream.action is None:
@@ -208,6 +218,7 @@ class Http2Filter(ProtocolFilter):
         except Http2ParseError:
             self.is_unparsable = True
             self.must_reset = self._is_modified
+            # Parsing ends here, so relay the remaining bytes of both directions unchanged.
             state.output.append((unrelayed_data + state.reader.buffer)[state.flushed_bytes :])
             self._directions[1 - direction].output.append(self._take_partial_frame(1 - direction))
         self._emit_output(now, out)
@@ -248,7 +259,7 @@ class Http2Filter(ProtocolFilter):
             state.enqueue(frame.raw)
 
     def _discard_frame(self, direction: int, frame: Frame) -> None:
-        """Drop a frame of a stream that the receiver does not know or considers closed."""
+        """Drop a frame whose stream was never opened at the receiver, or is already closed there."""
         if frame.kind == http2_codec.HEADERS:
             self._directions[direction].reencodes_headers = True
         self._refund_window(direction, frame.window_bytes)
@@ -264,6 +275,7 @@ class Http2Filter(ProtocolFilter):
         if direction == UPSTREAM and not stream.offered_to_toxics:
             original_head = stream.head
             self._offer_to_toxics(stream, self._toxics, can_intercept=True)
+            # A toxic changes the request headers by replacing `stream.head`.
             if stream.head is not original_head:
                 pseudo_headers = [(name, value) for name, value in fields if name.startswith(b":")]
                 fields = [*pseudo_headers, *stream.head.headers]
@@ -327,8 +339,9 @@ class Http2Filter(ProtocolFilter):
             state.enqueue(frame.raw)
             state.is_relaying_data_frame = not frame.is_last_part
             return
-        # Re-encoding drops the padding, so the stream's window is refunded for it. The connection's window is refunded
-        # for all dropped bytes.
+        # The receiver will not return flow-control credit for bytes that are dropped here. Refund the padding, which
+        # re-encoding removes, to the stream's window. Refund both the padding and any truncated payload to the
+        # connection's window.
         self._refund_window(direction, frame.window_bytes - len(frame.payload), stream.stream_id)
         self._refund_window(direction, frame.window_bytes - len(payload))
         frames = b""
@@ -343,7 +356,10 @@ class Http2Filter(ProtocolFilter):
             self._terminate_stream(stream, action)
 
     def _schedule_local_reply(self, stream: Http2Stream, action: StreamAction, frame: Frame, now: float) -> None:
-        """Queue a delayed Trailers-Only response for a stream that the server never sees."""
+        """Queue a delayed reply to a stream that the server never sees.
+
+        The reply is a single header block, which gRPC calls a Trailers-Only response.
+        """
         fields = _GRPC_RESPONSE_HEADERS + (action.trailers or [])
         self._directions[DOWNSTREAM].reencodes_headers = True
         stream.closed = [True, True]
@@ -394,6 +410,8 @@ class Http2Filter(ProtocolFilter):
         due_time = now
         if action is not None and stream.message_counters is not None and _delays_direction(action, direction):
             message_count = stream.message_counters[direction].count
+            # Find the index of the first message that has data in this frame. A frame without message data uses the
+            # index of the last complete message.
             message_index = (
                 message_count - completed_messages
                 if frame.kind == http2_codec.DATA and frame.payload
@@ -404,13 +422,14 @@ class Http2Filter(ProtocolFilter):
         if queue is None:
             queue = stream.delay_queues[direction] = DelayQueue(self._pipeline.budget)
         queue.push(due_time, data)
-        queued_due_time, _, _ = queue.chunks[-1]  # This is later than `due_time` if earlier frames are due later.
+        # The queue keeps frames in order, so it postpones this frame if an earlier one is due after `due_time`.
+        queued_due_time, _, _ = queue.chunks[-1]
         heapq.heappush(self._deadlines, (queued_due_time, stream.stream_id, direction))
         self._delayed_bytes[direction] += len(data)
         self._delayed_streams[stream] = None
 
     def _release_due_frames(self, stream: Http2Stream, direction: int, now: float) -> None:
-        """Send the stream's delayed frames that are due at `now`. Passing `NEVER` sends all of them."""
+        """Send the stream's delayed frames that are due at `now`. If `now` is `NEVER` (infinity), send them all."""
         queue = stream.delay_queues[direction]
         if queue is not None:
             for _, data, _ in queue.pop_due(now):
@@ -424,6 +443,7 @@ class Http2Filter(ProtocolFilter):
 
     @property
     def delayed_count(self) -> int:  # type: ignore[override]
+        """The number of streams that have delayed frames."""
         return len(self._delayed_streams)
 
     def send_due(self, now: float, out: list[Command]) -> None:
@@ -438,6 +458,11 @@ class Http2Filter(ProtocolFilter):
         return self._deadlines[0][0] if self._deadlines else NEVER
 
     def is_full(self, direction: int) -> bool:
+        """Return whether so much data is delayed in this direction that reading should pause.
+
+        That is the case if the direction holds more than an ordinary buffer, and either its own limit or the limit for
+        all connections together is exceeded.
+        """
         delayed_bytes = self._delayed_bytes[direction]
         return delayed_bytes > limits.PROXY_BUFFER_BYTES and (
             delayed_bytes > limits.MAX_DELAYED_BYTES
@@ -445,6 +470,12 @@ class Http2Filter(ProtocolFilter):
         )
 
     def waiting_since(self, *, client_closed: bool) -> float:
+        """Return the time since which the oldest complete request has waited for response headers, or `NEVER`.
+
+        Args:
+            client_closed: Whether the client has closed its direction. Incomplete requests and streams that are
+                excluded from the statistics then count as well, and each wait is measured from the start of the stream.
+        """
         waiting_streams = [
             stream
             for stream in self._streams.values()
@@ -472,6 +503,10 @@ class Http2Filter(ProtocolFilter):
         return self._is_modified or any(len(state.reader.buffer) > state.flushed_bytes for state in self._directions)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Send the buffered bytes of an incomplete frame, unless the connection is modified.
+
+        For UPSTREAM, also send all delayed frames of that direction at once.
+        """
         if direction == UPSTREAM:
             for stream in list(self._delayed_streams):
                 self._release_due_frames(stream, direction, NEVER)

@@ -29,7 +29,7 @@ def grpc_to_http_status(fields: HeaderList) -> int | None:
         return None
     if code.isdigit() and int(code) < len(HTTP_STATUSES):
         return HTTP_STATUSES[int(code)]
-    return 500  # Any other code is treated like UNKNOWN.
+    return 500  # An invalid code is treated like the gRPC status UNKNOWN.
 
 
 class GrpcMessageCounter:
@@ -39,7 +39,8 @@ class GrpcMessageCounter:
 
     def __init__(self) -> None:
         self._prefix = b""
-        self._remaining = -1  # The missing bytes of the current message, or -1 while its prefix is incomplete.
+        # The number of bytes of the current message that are still to come, or -1 while its prefix is incomplete.
+        self._remaining = -1
         self.count = 0
         """The number of complete messages so far."""
 
@@ -68,7 +69,10 @@ class GrpcMessageCounter:
 
 
 class StreamAction:
-    """A toxic's instructions for one stream: reply to it, truncate it or delay it."""
+    """A toxic's instructions for one stream: reply to it, truncate it or delay it.
+
+    The methods are hooks for subclasses. By default, the fault never ends and no data is delayed.
+    """
 
     __slots__ = (
         "delays_messages",
@@ -81,11 +85,11 @@ class StreamAction:
 
     def __init__(self, directions: tuple[int, ...] = ()) -> None:
         self.directions = directions
-        """The directions whose messages are counted or delayed."""
+        """The directions in which messages are delayed or are counted toward `truncate_after_messages`."""
         self.replies_locally = False
         """Whether the proxy responds with `trailers` itself, so that the server never sees the stream."""
         self.truncate_after_messages = 0
-        """The number of further messages after which the stream is ended, or 0 for no limit."""
+        """The number of messages to forward under this action before ending the stream, or 0 for no limit."""
         self.delays_messages = False
         """Whether messages are delayed until their `due_time`."""
         self.trailers: HeaderList | None = None
@@ -99,11 +103,11 @@ class StreamAction:
         return False
 
     def due_time(self, direction: int, message_index: int, now: float) -> float:
-        """Return the time at which to forward data that has arrived now.
+        """Return the time at which to forward the data that arrived at time `now`.
 
         Args:
-            message_index: The index of the message that contains the data. At the end of the stream, this is the index
-                of the last message.
+            message_index: The index of the message that contains the data. For a frame that only ends the stream, this
+                is the index of the last message.
         """
         return now
 
@@ -134,6 +138,7 @@ class Http2Stream:
     )
 
     def __init__(self, stream_id: int, number: int, fields: HeaderList, now: float) -> None:
+        # If a field is repeated, its first value is kept.
         first_values = dict(reversed(fields))
         headers = tuple((bytes(name), bytes(value)) for name, value in fields if not name.startswith(b":"))
         method = first_values.get(b":method", b"").decode("latin-1")
@@ -144,6 +149,7 @@ class Http2Stream:
         self.head = RequestHead(
             method, target, "2", headers, upgrade=False, expect_continue=False, chunked=True, length=0
         )
+        """The request's method, path and headers, in the form that is also used for HTTP/1.1."""
         is_grpc = first_values.get(b"content-type", b"").startswith(_GRPC_CONTENT_TYPE)
         self.message_counters = (GrpcMessageCounter(), GrpcMessageCounter()) if is_grpc else None
         self.closed = [False, False]
@@ -154,15 +160,19 @@ class Http2Stream:
         self.status = 0
         """The HTTP status or its equivalent for gRPC, or 0 while there is none."""
         self.canceled_by_client = False
-        """Whether the client reset the stream after the response began, which is a normal end of a streaming call."""
+        """Whether the client reset the stream after the response began. Streaming calls often end that way."""
         self.response_header_blocks = 0
         """The number of header blocks received from the server."""
         self.offered_to_toxics = False
-        """Whether the toxics have had their chance to select the stream."""
+        """Whether it is too late to offer the stream to toxics as a new request."""
         self.sampled: bool | None = None
-        """Whether the stream is in a fault's sample of clients, or None if no fault with a sample has seen it."""
+        """Whether the stream is in a fault's *sample*, the share of clients to which that fault is limited.
+
+        The value is None if no fault with a sample has seen the stream.
+        """
         self.action: StreamAction | None = None
         self.observer: ExchangeObserver | None = None
+        """If set, the object that receives the stream's status and duration when the stream ends."""
         self.messages_since_action = 0
         """The number of messages forwarded since the action was attached."""
         self.delay_queues: list[DelayQueue | None] = [None, None]
@@ -180,7 +190,7 @@ class Http2Stream:
             self.status = int(code)
 
     def on_reset(self, *, by_client: bool) -> None:
-        """Handle an RST_STREAM frame. The stream has no status unless its response was already complete."""
+        """Handle an RST_STREAM frame. Unless the response was already complete, this clears the status."""
         if not self.closed[DOWNSTREAM]:
             self.status = 0
             self.canceled_by_client = by_client and self.response_header_blocks > 0
@@ -196,6 +206,6 @@ class Http2Stream:
         return self.observer is not None and self.observer.excluded_from_stats
 
     def has_delayed_frames(self, direction: int) -> bool:
-        """Return whether frames are delayed in this direction, so that later ones must queue behind them."""
+        """Return whether frames are delayed in this direction. If so, later frames must queue behind them."""
         queue = self.delay_queues[direction]
         return queue is not None and bool(queue.chunks)

@@ -1,8 +1,10 @@
 """Rewriting of the broker addresses in Kafka responses, so that clients connect to the brokers' proxies.
 
-Metadata, FindCoordinator and DescribeCluster responses list brokers near their start. Produce and Fetch responses may
-list new leaders in a tagged field at their very end (KIP-951). A large response therefore never has to be buffered
-completely. ApiVersions responses are changed to offer only the versions that the proxy can decode.
+Metadata, FindCoordinator and DescribeCluster responses list brokers near their start, in the *prefix*. Produce and
+Fetch responses may list new partition leaders at their very end, in the *tail*, using the tagged field NodeEndpoints
+(KIP-951). Only the prefix or the tail of a large response therefore has to be buffered.
+
+ApiVersions responses are also changed, so that they offer only the versions that the proxy can decode.
 """
 
 from __future__ import annotations
@@ -29,7 +31,9 @@ _PREFIX_BYTES: Final = 64 * 1024  # Enough for the addresses of 500 brokers.
 _TAIL_BYTES: Final = 4 * 1024  # Enough for 30 new leaders in one response.
 _PREFIX_APIS: Final = (kafka.METADATA, kafka.FIND_COORDINATOR, kafka.DESCRIBE_CLUSTER, kafka.API_VERSIONS)
 _TAIL_API_MIN_VERSIONS: Final = {kafka.PRODUCE.key: 10, kafka.FETCH.key: 16}
+"""By API key, the first version whose responses may have addresses in their tail."""
 _MIN_VERSIONS: Final = {**{api.key: 0 for api in _PREFIX_APIS}, **_TAIL_API_MIN_VERSIONS}
+"""By API key, the first version whose responses are inspected."""
 _NODE_ENDPOINTS_START: Final = re.compile(
     rb"\x01\x00(?=([\x0d-\x7f]|[\x80-\xff].)[\x02-\x7f][\x00-\x7f]...[\x02-\xff])", re.DOTALL
 )
@@ -39,8 +43,10 @@ It consists of the field count 1, the tag 0, the field's size (captured), the nu
 ID and host length.
 """
 _UNKNOWN_TAG: Final = b"\x7f"  # Clients ignore a field with this tag.
-_MAX_PENDING_RESPONSES_FACTOR: Final = 16  # Parsing stops beyond this multiple of `limits.MAX_PIPELINED_REQUESTS`.
-_UNREACHABLE_VERSION: Final = 99  # Higher than any real version.
+_MAX_PENDING_RESPONSES_FACTOR: Final = 16
+"""Request parsing stops if the pending responses exceed this multiple of `limits.MAX_PIPELINED_REQUESTS`."""
+# Higher than any real version, so that APIs not in `_MIN_VERSIONS` are ignored.
+_UNREACHABLE_VERSION: Final = 99
 
 
 class KafkaAddressRewriter(AddressRewriter):
@@ -50,6 +56,7 @@ class KafkaAddressRewriter(AddressRewriter):
         super().__init__(map_address, report_problem)
         self._request_frames: FrameSplitter | None = FrameSplitter(lambda prefix, size: kafka.INSPECTED_BYTES)
         self._response_frames: FrameSplitter | None = FrameSplitter(
+            # Here, `prefix` is only the first eight bytes of a response: its size and its correlation ID.
             lambda prefix, size: _PREFIX_BYTES if prefix[4:] in self._pending else 0
         )
         # The requests whose responses may contain addresses, by encoded correlation ID.
@@ -112,7 +119,8 @@ class KafkaAddressRewriter(AddressRewriter):
         """Rewrite the addresses, or limit the API versions, in the first fragment of a response."""
         api = request.api
         if api is kafka.API_VERSIONS and fragment[8:10] != b"\0\0":
-            # An error response uses a different version's format, and the client will retry.
+            # The error code is not 0. Such a response may be encoded in a version other than the requested one. It can
+            # stay unchanged, because the client will retry.
             return fragment
         try:
             if api is None:
@@ -125,19 +133,24 @@ class KafkaAddressRewriter(AddressRewriter):
             )
             return fragment
         fields = message.fields
-        # Clients must not pick a version that the proxy cannot decode.
+        # "oldest" and "newest" are the range of versions that the broker offers. Limit that range, so that clients do
+        # not pick a version that the proxy cannot decode.
         for offered_api in fields.get("apis") or ():
             if (known_api := kafka.APIS.get(offered_api["key"])) is not None and known_api.max_version >= offered_api[
                 "oldest"
             ]:
                 offered_api["newest"] = min(offered_api["newest"], known_api.max_version)
-        # The brokers are in a list, except in old FindCoordinator responses, which name one broker at the top level.
+        # Most responses list the brokers under "brokers". FindCoordinator lists one broker per consumer group under
+        # "groups" or, in old versions, names a single broker at the top level.
         top_level_brokers = [fields] if "host" in fields else []
         self._map_brokers(fields.get("brokers") or fields.get("groups") or top_level_brokers)
         return message.encode()
 
     def _map_brokers(self, brokers: list[FieldValues]) -> None:
-        """Replace the brokers' addresses in the order of their IDs, which gives their proxies the same order."""
+        """Replace each broker's address with the address of its proxy.
+
+        The brokers are mapped in the order of their IDs, so that their proxies are assigned in that order too.
+        """
         for broker in sorted(brokers, key=lambda entry: entry["node"]):
             if broker["host"] and broker["port"] > 0:
                 host, broker["port"] = self.map_address((broker["host"].decode("latin-1"), broker["port"]))
@@ -155,15 +168,16 @@ class KafkaAddressRewriter(AddressRewriter):
         )
 
     def _hide_node_endpoints(self, fragment: bytes, remaining_bytes: int) -> bytes:
-        """Hold back the tail of a large response, and hide any new leaders in it behind an unknown tag.
+        """Hold back the tail of a large response, and change the tag of any NodeEndpoints field to an unknown one.
 
-        The client has already received the size of the response, so the addresses cannot be replaced. A client that
-        gets no addresses sends a Metadata request instead.
+        The client has already received the size of the response, so the addresses cannot be replaced with ones of
+        another length. Instead, the client ignores the unknown field and finds the new leaders with a Metadata request.
         """
         tail_start = max(0, len(fragment) + remaining_bytes - _TAIL_BYTES)
         self.buffer += fragment[tail_start:]
         if remaining_bytes:
             return fragment[:tail_start]
+        # The base class returns and clears only `self.buffer`.
         tail = super().flush()
         if (endpoints := _find_node_endpoints(tail)) is not None:
             tag_offset, _ = endpoints
@@ -172,9 +186,15 @@ class KafkaAddressRewriter(AddressRewriter):
 
 
 def _find_node_endpoints(response: bytes) -> tuple[int, FieldValues] | None:
-    """Return the tag's offset and the value of the NodeEndpoints field that ends a response, or None."""
+    """Find the NodeEndpoints field at the end of a response.
+
+    Returns:
+        The offset of the field's tag and the field's decoded value, or None if there is no such field.
+    """
+    # As a shortcut, rule out the many responses that end in three zero bytes. A list of brokers ends that way only if
+    # the last port is a multiple of 256, which the condition in parentheses excludes.
     if response.endswith(b"\0\0\0") and (response[-4:-3] == b"\0" or response[-6:-4] != b"\0\0"):
-        return None  # Most responses end like this, and a list of brokers cannot.
+        return None
     for match in _NODE_ENDPOINTS_START.finditer(response, max(0, len(response) - _TAIL_BYTES)):
         value_start = match.end(1)
         if match[1] == encode_varint(len(response) - value_start):

@@ -1,10 +1,11 @@
 """Framing and schema-driven encoding for Kafka's wire protocol (https://kafka.apache.org/protocol).
 
-A *frame* is a request or response with its four-byte size prefix. A *schema* lists the fields of a message with the
-versions that have them. *Flexible* versions use compact lengths and tagged fields (KIP-482).
+A *frame* is a request or response with its four-byte size prefix, and a *fragment* is a part of a frame. A *schema*
+lists the fields of a message, and says in which protocol versions each field exists. *Flexible* versions use compact
+lengths and tagged fields (KIP-482).
 
-Decoded fields can be encoded again byte for byte, including unknown tagged fields. A schema may describe only the start
-of a message, so that the rest does not have to be buffered.
+Decoding and then encoding reproduces the original bytes, including unknown tagged fields. A schema is allowed to stop
+before the end of a message, so that the rest of the message does not have to be buffered.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from typing import Any, Final, NamedTuple
 from raftchaos.proxy.protocols.request_response import ProtocolError
 
 _MAX_FRAME_BYTES: Final = 1 << 28
-"""The limit on a frame. Brokers accept only 100 MiB by default.
+"""The maximum size of a frame. It is well above the 100 MiB that brokers accept by default.
 
-The limit also detects TLS, because the first four bytes of a TLS record would be a larger size.
+The limit also detects TLS: when read as a size prefix, the first four bytes of a TLS record exceed it.
 """
 _MAX_ELEMENTS: Final = 50_000
 """The limit on array elements and tagged fields per message. Decoding that many takes 0.3 s and 20 MiB."""
@@ -28,6 +29,7 @@ _PEEK_BYTES: Final = 8
 Those four bytes are a request's API key and version, or a response's correlation ID.
 """
 
+# The types of fields other than integers, for `SchemaField.kind`
 STRING: Final = "string"
 BYTES: Final = "bytes"
 INT32_ARRAY: Final = "numbers"
@@ -35,7 +37,10 @@ INT32_ARRAY: Final = "numbers"
 ARRAY_LENGTH: Final = "count"
 """The length of an array, without its elements."""
 TAGGED_FIELDS: Final = "tags"
-"""Tagged fields, which are kept as raw bytes. In flexible versions, they implicitly end each array element."""
+"""Tagged fields, which are kept as raw bytes.
+
+In flexible versions, every array element that has a schema ends with tagged fields. Schemas do not list those.
+"""
 
 FieldValues = dict[str, Any]
 
@@ -49,7 +54,7 @@ class SchemaField(NamedTuple):
     since: int = 0
     """The first version that has the field."""
     until: int = 99
-    """The last version that has the field."""
+    """The last version that has the field. The default, 99, means that all later versions have it."""
     default: Any = 0
     """The value to encode if none is given. For a string or an array, 0 means empty and None means null."""
 
@@ -101,6 +106,7 @@ class FieldDecoder:
         return self.data[start : self.offset]
 
     def _bounded_range(self, count: int) -> range:
+        """Return `range(count)`, or raise `ProtocolError` if the message would then exceed `_MAX_ELEMENTS`."""
         self._element_count += count
         if self._element_count > _MAX_ELEMENTS:
             raise ProtocolError
@@ -113,6 +119,7 @@ class FieldDecoder:
         return self.data[self.offset - count : self.offset]
 
     def _read_length(self, size: int) -> int:
+        """Return the next length, or -1 for null. In versions that are not flexible, a length occupies `size` bytes."""
         length = self._read_varint() - 1 if self.flexible else int.from_bytes(self._read_bytes(size), signed=True)
         if length < -1:
             raise ProtocolError
@@ -186,12 +193,15 @@ class FrameSplitter:
         """
         self._first_fragment_size = first_fragment_size
         self.buffer = b""
-        """The bytes of a first fragment that is not large enough yet."""
+        """The start of a frame, held back until it is long enough to be yielded as the first fragment."""
         self.remaining_bytes = 0
-        """The number of bytes that are missing from the current frame."""
+        """The number of bytes of the current frame that have not been yielded yet."""
 
     def is_single_frame(self, data: bytes) -> bool:
-        """Return whether `data` is exactly one frame at a frame boundary, and therefore needs no `feed`."""
+        """Return whether `data` is exactly one whole frame and no earlier frame is incomplete.
+
+        If so, the caller can use `data` directly instead of calling `feed`.
+        """
         return (
             not (self.remaining_bytes or self.buffer) and int.from_bytes(data[:_SIZE_BYTES]) == len(data) - _SIZE_BYTES
         )

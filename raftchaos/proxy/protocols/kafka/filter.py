@@ -1,7 +1,8 @@
 """The protocol filter for Kafka, which pairs responses with requests and lets toxics change both.
 
 A *toxic* is the state and behavior of one fault on one connection. A *frame* is a request or response with its size
-prefix, and a *fragment* is a part of a frame. A *local response* is one that a fault supplies instead of the broker.
+prefix, and a *fragment* is a part of a frame. A *local response* comes from a fault, not from the broker. UPSTREAM is
+the direction from the client to the broker, and DOWNSTREAM the opposite.
 
 Brokers respond in the order of the requests (https://kafka.apache.org/protocol#protocol_network). A local response is
 therefore sent only after the responses to all earlier requests.
@@ -24,14 +25,14 @@ from raftchaos.proxy.protocols.kafka.messages import RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
 
 _MAX_METADATA_BYTES: Final = 128 * 1024
-"""The largest Metadata response from which topic names are read. It holds about 3,000 partitions."""
+"""The maximum size of a Metadata response from which topic names are read, enough for about 3,000 partitions."""
 _MAX_TOPIC_NAMES: Final = 10_000
 _MAX_TOPIC_NAME_BYTES: Final = 249
 _FIRST_METADATA_VERSION_WITH_IDS: Final = 10
 _MAX_PENDING_RESPONSES_FACTOR: Final = 32
-"""The multiple of `limits.MAX_PIPELINED_REQUESTS` at which parsing stops.
+"""Parsing stops when the number of pending responses reaches this multiple of `limits.MAX_PIPELINED_REQUESTS`.
 
-Backpressure normally pauses reading long before this limit is reached.
+Backpressure normally pauses reading long before that.
 """
 
 TOPIC_NAMES: Final[dict[int, bytes]] = {}
@@ -42,9 +43,9 @@ shares one table, which is safe because IDs are globally unique.
 """
 
 ResponseRewrite = Callable[[bytes, float], bytes]
-"""Takes a broker's response and its arrival time, and returns the bytes for the client, or raises `ProtocolError`.
+"""A function that takes a broker's response and its arrival time, and returns the bytes to send to the client.
 
-For Fetch, it receives only the first part of the response.
+It raises `ProtocolError` if it cannot decode the response. For Fetch, it receives only the first fragment.
 """
 
 
@@ -65,7 +66,7 @@ class KafkaToxic(Toxic):
     protocol = "kafka"
 
     def handles_api(self, key: int) -> bool:
-        """Return whether the toxic may change requests with this API key, which are then buffered until complete."""
+        """Return whether the toxic may change requests with this API key. The filter buffers such requests in full."""
         return False
 
     def change_request(self, request: RequestHeader, frame: bytes) -> RequestChange | None:
@@ -92,7 +93,10 @@ class _PendingResponse(NamedTuple):
 
 
 class _RequestParser:
-    """Adapts a `FrameSplitter` to the `RequestParser` interface. Each request is a pair of header and bytes."""
+    """Adapts a `FrameSplitter` to the `RequestParser` interface.
+
+    Each parsed request is a tuple of its header (None if it has none) and its first fragment.
+    """
 
     __slots__ = ("buffer", "splitter")
 
@@ -127,8 +131,10 @@ class KafkaFilter(RequestResponseFilter):
         self._response_frames = FrameSplitter(self._response_bytes_needed)
         self._pending: deque[_PendingResponse] = deque()
         self._changed_request_bytes = 0  # The sum of `request_size` over all pending responses.
-        self._in_pending_response = False  # Whether the broker's current frame is the oldest pending response.
-        self._flushed_response_bytes = 0  # How much of the buffered start of a response was already relayed.
+        # Whether the frame now arriving from the broker answers the oldest pending request.
+        self._in_pending_response = False
+        # The number of bytes in `_response_frames.buffer` that were already relayed.
+        self._flushed_response_bytes = 0
 
     @property
     def has_pending_work(self) -> bool:
@@ -141,6 +147,10 @@ class KafkaFilter(RequestResponseFilter):
         )
 
     def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes may bypass the filter: the rest of the current frame, except its last byte.
+
+        The filter must see that byte to notice the end of the frame.
+        """
         splitter = self._request_frames if direction == UPSTREAM else self._response_frames
         return splitter.remaining_bytes - 1
 
@@ -169,9 +179,10 @@ class KafkaFilter(RequestResponseFilter):
         return size if size <= limit else 0
 
     def _match_response(self, response: bytes) -> _PendingResponse | None:
-        """Return the oldest pending response if its correlation ID matches, and otherwise None.
+        """Return the oldest pending entry if the broker's `response` has its correlation ID, and otherwise None.
 
-        For example, a raw SASL token matches nothing.
+        An entry with a local response never matches. Neither does a frame without a correlation ID, such as a raw SASL
+        authentication token.
         """
         if not self._pending:
             return None
@@ -217,10 +228,12 @@ class KafkaFilter(RequestResponseFilter):
         for toxic in self._toxics_for_api(header.key):
             try:
                 if header.api is None or self._request_frames.remaining_bytes:
+                    # The API version is unknown, or the request was not buffered in full.
                     raise ProtocolError
                 if (next_change := toxic.change_request(header, change.request)) is None:
                     continue
             except ProtocolError:
+                # This counter records the Kafka messages that a fault could not decode.
                 toxic.on_unsupported_traffic("unfollowed_kafka")
                 continue
             change = next_change
@@ -236,7 +249,8 @@ class KafkaFilter(RequestResponseFilter):
             )
             self._changed_request_bytes += len(frame)
         else:
-            # Closing the connection is the only way for a broker to report an error to a producer with acks=0.
+            # A producer with acks=0 expects no response. Like a real broker, the filter can report an error to it only
+            # by closing the connection.
             self.close_mode = CloseMode.CLOSE
         return change.request
 
@@ -274,6 +288,7 @@ class KafkaFilter(RequestResponseFilter):
             self.flush_partial(DOWNSTREAM, now, out)
 
     def _apply_rewrites(self, pending: _PendingResponse, response: bytes, now: float) -> bytes:
+        """Return the rewritten response. If a rewrite fails, skip the remaining rewrites and notify the toxics."""
         try:
             for rewrite in pending.rewrites:
                 response = rewrite(response, now)
@@ -283,7 +298,10 @@ class KafkaFilter(RequestResponseFilter):
         return response
 
     def _take_local_responses(self, now: float) -> bytes:
-        """Remove and return the local responses at the front of the queue, unless a broker's frame is in progress."""
+        """Remove and return the local responses at the front of the queue.
+
+        Return b"" while a frame from the broker is only partly received, because nothing may be inserted into a frame.
+        """
         responses = []
         while (
             self._pending
@@ -295,13 +313,17 @@ class KafkaFilter(RequestResponseFilter):
         return b"".join(responses)
 
     def _track_response(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
-        """Track a fragment from the broker. If a fault rewrites it, `rewritten` is what the client receives."""
+        """Update the pending responses for a fragment from the broker.
+
+        Args:
+            rewritten: The bytes that the client receives instead, if a fault rewrites the fragment.
+        """
         has_failed = False
         if is_first:
             pending = self._match_response(fragment)
             self._in_pending_response = pending is not None
             if pending is None and self._pending:
-                # The broker skipped a request, or the filter mistook other bytes for one.
+                # Either the broker did not respond to a request, or the filter misread other bytes as a request.
                 raise ProtocolError
             if pending is not None and pending.request.api is kafka.METADATA and len(fragment) <= _MAX_METADATA_BYTES:
                 _record_topic_names(pending.request, fragment)
@@ -318,7 +340,7 @@ class KafkaFilter(RequestResponseFilter):
 
 
 def _record_topic_names(request: RequestHeader, response: bytes) -> None:
-    """Add the topics of a Metadata response to `TOPIC_NAMES`, and evict the oldest entries beyond its limit."""
+    """Add the topics of a Metadata response to `TOPIC_NAMES`. If the table is too large, evict its oldest entries."""
     if request.version < _FIRST_METADATA_VERSION_WITH_IDS:
         return
     with contextlib.suppress(ProtocolError):

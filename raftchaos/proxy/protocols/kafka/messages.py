@@ -1,8 +1,11 @@
 """The schemas of the Kafka messages that the proxy reads or changes, in all versions up to Kafka 4.2.
 
-The fields follow https://kafka.apache.org/protocol#protocol_messages, some under shorter names. In the tables, `F(name,
-kind, since, until)` defines a field that exists from version `since` to version `until`. If `kind` is a number, the
-field is an integer of that many bytes. Version 99 stands for "all later versions".
+The fields follow https://kafka.apache.org/protocol#protocol_messages, but some have shorter names here. In the schemas
+below, `F(name, kind, since, until)` defines a field that exists from version `since` to version `until`. If `kind` is a
+number, the field is an integer of that many bytes. An `until` of 99 means that all later versions have the field.
+
+A *frame* is a request or response with its four-byte size prefix. *Flexible* versions use compact lengths and tagged
+fields.
 """
 
 from __future__ import annotations
@@ -34,7 +37,8 @@ _REQUEST_HEADER: Final = struct.Struct(">hhih")  # API key, API version, correla
 _CLIENT_ID_OFFSET: Final = 14  # The size prefix and the fields above precede the client ID.
 _RESPONSE_HEADER_BYTES: Final = 8  # The size prefix and the correlation ID
 _FETCH_ERROR_OFFSET: Final = 12  # The response header and the throttle time precede the error code.
-_API_KEY_LIMIT: Final = 256  # A higher key or version means that the bytes are not a request header.
+# A key or version at or above its limit means that the bytes are not a request header.
+_API_KEY_LIMIT: Final = 256
 _API_VERSION_LIMIT: Final = 64
 
 
@@ -46,8 +50,9 @@ class Api(NamedTuple):
     first_flexible_version: int
     """The first version with compact lengths and tagged fields."""
     max_version: int
+    """The newest version that the proxy can decode."""
     request_schema: MessageSchema
-    """The leading fields of the request, as far as they are needed."""
+    """The leading fields of the request, up to the last one that the proxy needs."""
     response_schema: MessageSchema
     response_prefix_schema: MessageSchema = ()
     """The leading fields of the response, for APIs whose response may be too large to decode."""
@@ -78,7 +83,7 @@ _BROKER: Final = F("node", 4), F("host", STRING), F("port", 4)
 ENDPOINTS: Final = (F("brokers", (*_BROKER, _nullable_string("rack"))),)
 """The tagged field at the end of Produce and Fetch responses that lists the addresses of new leaders (KIP-951)."""
 ACKS: Final = _nullable_string("transaction", 3), F("acks", 2)
-"""The leading fields of a Produce request, which tell whether the broker responds."""
+"""The leading fields of a Produce request, up to `acks`. The broker responds unless `acks` is 0."""
 
 PRODUCE: Final = Api(
     name="Produce",
@@ -237,7 +242,8 @@ FIND_COORDINATOR: Final = Api(
     key=10,
     first_flexible_version=3,
     max_version=6,
-    # From version 4, the keys are an array of strings. A group's client sends only one.
+    # From version 4, a request holds an array of group names. A consumer sends only its own group, so the schema reads
+    # the array's length and its first element.
     request_schema=(F("group", STRING, until=3), F("type", 1, 1), F("count", ARRAY_LENGTH, 4), F("group", STRING, 4)),
     response_schema=(
         _throttle_field(1),
@@ -306,6 +312,7 @@ API_VERSIONS: Final = Api(
     first_flexible_version=3,
     max_version=9,
     request_schema=(),
+    # "oldest" and "newest" are the range of versions that the broker supports for an API.
     response_schema=(_ERROR, F("apis", (F("key", 2), F("oldest", 2), F("newest", 2)))),
 )
 DESCRIBE_CLUSTER: Final = Api(
@@ -373,18 +380,24 @@ _API_NAMES: Final = {
 _FAILED_PARTITION_OFFSETS: Final = b"\xff" * 16
 """The two offsets of -1 that follow the error code of a failed partition in a Fetch response."""
 _BENIGN_ERROR_CODES: Final = (0, 35, 79)
-"""NONE, and the errors that are a normal step of a handshake: UNSUPPORTED_VERSION and MEMBER_ID_REQUIRED."""
+"""The error codes that do not count as failures.
+
+They are NONE (0), UNSUPPORTED_VERSION (35) and MEMBER_ID_REQUIRED (79). The last two are normal steps of a handshake.
+"""
 
 _ACKED_PRODUCE_PREFIXES: Final = [(prefix + b"\xff\xff", prefix + b"\0\1") for prefix in (b"", b"\xff\xff", b"\0\0")]
-"""The bytes that follow the client ID in a Produce request with acks -1 or 1.
+"""The bytes that follow the client ID in a Produce request that has no transaction and expects a response.
 
-There is one pair for each encoding: before transactional IDs existed, with a null transactional ID, and in flexible
-versions, where empty tagged fields precede a compact null.
+Each pair holds the bytes for acks=-1 and for acks=1. There is one pair for each of three encodings:
+
+1. Versions before 3 have no transactional ID, so `acks` comes first.
+2. From version 3, a null transactional ID precedes `acks`.
+3. In flexible versions, empty tagged fields and a null transactional ID precede `acks`, one zero byte each.
 """
 
 
 class DecodedMessage(NamedTuple):
-    """Fields that were decoded from a frame or from its first part, and can be changed and encoded again."""
+    """The fields decoded from a frame or from its first part. The caller can change them and call `encode`."""
 
     fields: FieldValues
     schema: MessageSchema
@@ -431,7 +444,8 @@ class RequestHeader(NamedTuple):
     def is_error_response(self, response: bytes) -> bool:
         """Return whether a complete response has an error for the request or for any partition.
 
-        A large response is assumed to carry records, and is not decoded.
+        A response longer than `INSPECTED_BYTES` is not decoded. It is assumed to carry records, and counts as a
+        success.
         """
         api = self.api
         if api is None or len(response) > INSPECTED_BYTES:
@@ -497,7 +511,10 @@ def api_name(key: int) -> str:
 
 
 def parse_request_header(frame: bytes) -> RequestHeader | None:
-    """Parse the header at the start of a frame, or return None if there is none, as in a raw SASL token."""
+    """Parse the request header at the start of a frame.
+
+    Return None if the frame has no header. For example, a raw SASL authentication token has none.
+    """
     if len(frame) < _CLIENT_ID_OFFSET:
         return None
     key, version, correlation_id, client_id_length = _REQUEST_HEADER.unpack_from(frame, 4)
@@ -510,6 +527,7 @@ def parse_request_header(frame: bytes) -> RequestHeader | None:
         _acked_produce_prefixes(version), _CLIENT_ID_OFFSET + max(0, client_id_length)
     ):
         return header
+    # Read `acks` with the known schema, even if the request's version is newer than `max_version`.
     try:
         acks = header._replace(api=api).read(frame, ACKS).fields["acks"]
     except ProtocolError:
@@ -518,9 +536,10 @@ def parse_request_header(frame: bytes) -> RequestHeader | None:
 
 
 def _acked_produce_prefixes(version: int) -> tuple[bytes, bytes]:
-    """Return the bytes that follow the client ID in a Produce request without a transaction and with acks -1 or 1.
+    """Return the two byte strings that can follow the client ID in a typical Produce request of this version.
 
-    Comparing them is eight times as fast as decoding the request.
+    A typical request has no transaction, and its `acks` is -1 or 1. Checking for these bytes is eight times as fast as
+    decoding the request.
     """
     without_transaction_id, with_null_id, flexible_version_prefixes = _ACKED_PRODUCE_PREFIXES
     if version >= PRODUCE.first_flexible_version:

@@ -1,11 +1,11 @@
 """The protocol filter for MySQL and MariaDB, which tracks statements and injects ERR packets.
 
-Client and server take turns: each command gets one response, and the first packet of a command has the sequence ID 0.
-An error can therefore be injected wherever a command starts. See
+Client and server take turns: each command gets one response. The filter can therefore answer any command with an error.
+It recognizes the start of a command by the packet's sequence ID, which is 0. See
 https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html.
 
 UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O: they append
-commands, such as "send these bytes", to the list `out`.
+instructions, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class PacketReader:
     def __init__(self) -> None:
         self.buffer = b""
         self.remaining_bytes = 0
-        """The number of bytes that are missing from the current packet."""
+        """The number of bytes of the current packet that have not been yielded yet."""
 
     def feed(self, data: bytes) -> Iterator[RequestFragment]:
         data = self.buffer + data
@@ -108,6 +108,7 @@ class MySqlFilter(RequestResponseFilter):
         return super().has_pending_work or self._replacement_response is not None
 
     def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes may bypass the filter: the rest of the client's packet, except its last byte."""
         return self._packet_reader.remaining_bytes - 1 if direction == UPSTREAM else 0
 
     def on_skipped(self, direction: int, count: int) -> None:
@@ -133,7 +134,10 @@ class MySqlFilter(RequestResponseFilter):
             self._on_prepare_response(data)
 
     def _on_prepare_response(self, data: bytes) -> None:
-        """Remember the statement's ID if the response is COM_STMT_PREPARE_OK, which is a zero byte and then the ID."""
+        """Store the SQL text under its statement ID if the server has prepared the statement.
+
+        The response is then COM_STMT_PREPARE_OK, whose payload begins with a zero byte and the four-byte ID.
+        """
         sql = self._pending_prepare
         self._pending_prepare = None
         if sql is not None and len(data) >= 9 and data[4] == 0:
@@ -147,6 +151,7 @@ class MySqlFilter(RequestResponseFilter):
             capability_flags = int.from_bytes(request.payload[:4], "little")
             unsupported_flags = capability_flags & (_CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM)
             if unsupported_flags:
+                # The argument names the counter of connections that cannot be parsed for this reason.
                 raise ProtocolError("unread_tls" if unsupported_flags & _CLIENT_SSL else "unread_compressed")
             self._awaits_login_result = True
         elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
@@ -157,7 +162,10 @@ class MySqlFilter(RequestResponseFilter):
             self.command_timer.on_request(statement_name(sql, mysql=True))
 
     def _executed_sql(self, request: ClientPacket) -> bytes:
-        """Return the start of the statement that the packet executes, or b"" if there is none or it is unknown."""
+        """Return the start of the SQL text that the packet executes.
+
+        Return b"" if the packet executes no statement, or a prepared statement whose text is unknown.
+        """
         if request.sequence_id or not self._handshake_response_seen or not request.payload:
             return b""
         if request.payload[0] == _COM_STMT_EXECUTE:
@@ -167,6 +175,8 @@ class MySqlFilter(RequestResponseFilter):
     def intercept_request(self, request: ClientPacket, now: float, out: list[Command]) -> bytes | None:
         sql = self._executed_sql(request)
         statement = sql.decode(errors="replace")
+        # A fault can replace a query about the server's state, such as `read_only`, with SQL that returns a fake
+        # result.
         if (
             request.payload[:1] == bytes([_COM_QUERY])
             and sql
@@ -177,6 +187,7 @@ class MySqlFilter(RequestResponseFilter):
         if not sql or (error := self.injected_error(statement)) is None:
             return None
         self.command_timer.on_request(statement_name(sql, mysql=True))
+        # Bytes 5 and 6 of an ERR packet are its error code.
         if error[5:7] == _ER_LOCK_DEADLOCK:
             # A real deadlock rolls back the transaction. Send ROLLBACK to the server, and replace its response with the
             # error.
@@ -187,7 +198,9 @@ class MySqlFilter(RequestResponseFilter):
         return b""
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
-        # Reject a login only after the server has accepted it. Servers block hosts that abort too many logins.
+        # To reject a login, wait until the server accepts it and then replace its OK packet. Interrupting the login
+        # earlier could get the proxy's host blocked, because servers block hosts that abort too many logins. The empty
+        # statement stands for the login.
         if self._awaits_login_result and data[4:5] == _OK and (error := self.injected_error("")) is not None:
             self._replacement_response = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
             self.close_mode = CloseMode.CLOSE
@@ -198,6 +211,6 @@ class MySqlFilter(RequestResponseFilter):
 
 
 def error_packet(error_code: int, sql_state: str, message: str) -> bytes:
-    """Return an ERR packet with sequence ID 1, as the first packet of a response."""
+    """Return an ERR packet. Its sequence ID is 1, the ID of the first packet of a response."""
     body = _ERR + error_code.to_bytes(2, "little") + f"#{sql_state}{message}".encode()
     return len(body).to_bytes(3, "little") + b"\1" + body

@@ -1,6 +1,7 @@
 """Incremental parsers and encoders for version 3 of PostgreSQL's frontend/backend protocol.
 
-The parsers find message boundaries, and read only the start of a client's statements and the server's errors. See
+The parsers, called *readers*, find message boundaries. They skip the contents of messages, except for the start of each
+statement from the client and the errors from the server. See
 https://www.postgresql.org/docs/current/protocol-message-formats.html.
 
 The *frontend* is the client, and the *backend* is the server. A *fragment* is a sequence of consecutive bytes that a
@@ -19,10 +20,10 @@ _MAX_PARSED_BYTES: Final = 4 * 1024
 _MAX_MESSAGE_BYTES: Final = 1 << 30
 _MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
 _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
-_TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # The untyped first messages, Query, Parse and Bind
+_TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # Startup (no type byte), Query, Parse and Bind
 _ERROR_RESPONSE_TYPE: Final = ord("E")
 _LENGTH_BYTES: Final = 4
-# The type byte and the length field. The length counts its own field, but not the type.
+# A header is the type byte and the length field. The length includes the length field but not the type byte.
 _HEADER_BYTES: Final = 5
 _BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
 READY_FOR_QUERY_HEADER: Final = b"Z\0\0\0\5"
@@ -33,7 +34,7 @@ class FrontendMessage(NamedTuple):
     """The start of a message from the client."""
 
     kind: bytes
-    """The type byte, or b"" for the messages that open a connection, which have none."""
+    """The type byte. It is b"" for the messages that open a connection, because they have no type byte."""
     body: bytes
     """The start of the body. It may be empty for types whose body is not needed."""
 
@@ -48,12 +49,13 @@ class FrontendReader:
         self.buffer = b""
         """The incomplete start of a message."""
         self.remaining_bytes = 0
-        """The number of bytes that are missing from the current message."""
+        """The number of bytes of the current message that have not been yielded yet."""
 
     def read_complete_messages(self, data: bytes) -> list[tuple[bytes, bytes]] | None:
-        """Return the type and body of each relevant message, or None unless `data` is a series of complete messages.
+        """Return the type and the start of the body of each message in `data`, or None if `feed` is needed instead.
 
-        This shortcut is three times as fast as `feed`.
+        This shortcut is three times as fast as `feed`, but works only after startup and only if `data` consists of
+        whole messages. It omits Describe, Execute, Flush and CopyData messages, because the caller does not need them.
         """
         if self._awaits_startup or self.remaining_bytes or self.buffer:
             return None
@@ -63,7 +65,7 @@ class FrontendReader:
         while offset + _HEADER_BYTES <= size:
             body_start = offset + _HEADER_BYTES
             end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
-            if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData do not affect the filter.
+            if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData
                 body_end = end if end - offset < _MAX_PARSED_BYTES else offset + _MAX_PARSED_BYTES
                 messages.append((data[offset : offset + 1], data[body_start:body_end]))
             offset = end

@@ -1,12 +1,13 @@
 """The protocol filter for PostgreSQL, which makes statements fail with a chosen error.
 
-The filter does not imitate a failure, but causes a real one. It replaces the statement with an invalid one that
-contains a unique *marker*. The server quotes the marker in its ErrorResponse, and the filter replaces that response
-with the fault's error. The server itself thus aborts the transaction, skips the rest of a pipeline and reports the
-correct transaction status. See https://www.postgresql.org/docs/current/protocol-flow.html.
+To fail a statement, the filter replaces it with an invalid one that contains a unique *marker*. The server quotes the
+marker in its ErrorResponse, and the filter replaces that response with the fault's error. Because the statement really
+fails, the server itself aborts the transaction, skips the rest of a pipeline and reports the correct transaction
+status. See https://www.postgresql.org/docs/current/protocol-flow.html.
 
 A *toxic* is the state and behavior of one fault on one connection. The *frontend* is the client, and the *backend* is
-the server. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+the server. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O:
+they append commands, such as "send these bytes", to the list `out`.
 """
 
 from __future__ import annotations
@@ -30,14 +31,15 @@ _MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
 _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
 _ERROR_SEVERITY: Final = b"\0VERROR\0C"
-_OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1  # Kept from each read, because a pattern may span two reads.
-_ERROR_SEARCH_BYTES: Final = 8 * 1024  # Errors are searched for only this far from the end of a read.
+_OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1
+"""The number of bytes kept from the end of each read, so that a pattern that spans two reads is still found."""
+_ERROR_SEARCH_BYTES: Final = 8 * 1024  # Only this many bytes at the end of a read are searched for errors.
 _READY_FOR_QUERY_BYTES: Final = len(postgres_codec.READY_FOR_QUERY_HEADER) + 1
 _CONNECT_OPERATION: Final = "connect"
 
 
 class PostgresRequest(NamedTuple):
-    """The client activity that is offered to toxics: a statement, a new session, or an idle session."""
+    """The client activity that a toxic can answer with an error: a statement, a new session, or an idle session."""
 
     statement: str
     """The start of the statement, or "" if there is none or it is unknown."""
@@ -72,15 +74,18 @@ class PostgresFilter(RequestResponseFilter):
         self._backend_reader: BackendReader | None = None  # None while the server's messages are not parsed.
         self._server_tail = b""  # The last few bytes from the server.
         self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
-        # The SQL text and short name of each prepared statement, least recently used first.
+        # Maps the name of each prepared statement to its SQL text and its operation name, which is its label in the
+        # statistics. The least recently used statement comes first.
         self._prepared_statements: dict[bytes, tuple[bytes, str]] = {}
-        # The name under which the statistics record the statements up to the next Sync. It is None after a COPY,
-        # because the COPY was recorded at an earlier Sync.
+        # The operation name of the last Bind, which the next Sync records in the statistics. It is None after the end
+        # of COPY data, because an earlier Sync has already recorded the COPY.
         self._bound_name: str | None = ""
         self._response_failed = False  # Whether the current response contains an error.
-        self._errors_by_marker: dict[int, bytes] = {}  # The errors to send in place of those that quote a marker.
+        # Maps each marker's number to the error that the client receives in place of the server's error.
+        self._errors_by_marker: dict[int, bytes] = {}
         self._marker_count = 0
-        self._reported_standby = False  # Whether the filter has reported the server as a hot standby.
+        # Whether the filter has told the client that the server is a hot standby.
+        self._reported_standby = False
         # Whether the server discards messages until the next Sync, because of an error.
         self._skipping_until_sync = False
 
@@ -89,6 +94,7 @@ class PostgresFilter(RequestResponseFilter):
         return super().has_pending_work or bool(self._errors_by_marker) or self._reported_standby
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        """Replace the active toxics. If the session is idle, a new toxic can send it an error immediately."""
         previous_toxics = self.toxics
         super().set_toxics(toxics, now, out)
         if not self.toxics:
@@ -105,6 +111,7 @@ class PostgresFilter(RequestResponseFilter):
                 self._send_error(error, now, out)
 
     def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes may bypass the filter: the rest of the client's message, except its last byte."""
         return self._frontend_reader.remaining_bytes - 1 if direction == UPSTREAM else 0
 
     def on_skipped(self, direction: int, count: int) -> None:
@@ -141,7 +148,9 @@ class PostgresFilter(RequestResponseFilter):
         """Find the ends of responses and their errors by searching the server's data, without parsing it."""
         if self._encryption_requested:
             self._encryption_requested = False
+            # The server accepts TLS (S) or GSSAPI encryption (G).
             if data[:1] in (b"S", b"G"):
+                # The argument names the counter of connections that are encrypted.
                 raise ProtocolError("unread_tls")
         previous_tail = self._server_tail
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
@@ -149,7 +158,7 @@ class PostgresFilter(RequestResponseFilter):
             *responses, remainder = (previous_tail + data).split(postgres_codec.READY_FOR_QUERY_HEADER)
             # A response that ended within the previous read has already been counted.
             del responses[: previous_tail[:-1].count(postgres_codec.READY_FOR_QUERY_HEADER)]
-            if responses and not remainder:  # The status byte of the last ReadyForQuery is missing.
+            if responses and not remainder:  # The status byte of the last ReadyForQuery has not arrived yet.
                 remainder = responses.pop()
             for response in responses:
                 self._on_response_complete(failed=_ERROR_SEVERITY in response)
@@ -172,14 +181,15 @@ class PostgresFilter(RequestResponseFilter):
             self._encryption_requested = True
 
     def _track_message(self, kind: bytes, body: bytes) -> None:
-        """Update the prepared statements and the timer for a message from the client.
+        """Update the prepared statements and the latency timer for a message from the client.
 
-        Each Query and each Sync gets one response. All statements before a Sync therefore count as one operation, named
-        after the last statement.
+        Each Query and each Sync gets one response. All statements between two Syncs therefore count as one operation,
+        which is named after the last of them.
         """
         if kind == b"B":  # Bind
             prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
             if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
+                # Reinserting marks it as recently used.
                 self._prepared_statements[prepared_name] = sql_and_name
             self._bound_name = OTHER_OPERATIONS if sql_and_name is None else sql_and_name[1]
         elif kind == b"S":  # Sync
@@ -193,6 +203,7 @@ class PostgresFilter(RequestResponseFilter):
             if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
                 del self._prepared_statements[next(iter(self._prepared_statements))]
         elif kind in b"QF":  # Query or FunctionCall
+            # An empty name keeps a FunctionCall out of the statistics.
             self.command_timer.on_request(statement_name(body) if kind == b"Q" else "")
             self._bound_name = ""
         elif kind in b"cf":  # CopyDone or CopyFail
@@ -226,7 +237,8 @@ class PostgresFilter(RequestResponseFilter):
         if (
             self._backend_reader is None
             or self._skipping_until_sync
-            # The server never quotes the marker of a statement that it skips, so entries could pile up.
+            # Limit the stored errors. If the server skips a statement, it never quotes that statement's marker, so the
+            # stored error is never removed.
             or len(self._errors_by_marker) >= limits.MAX_PIPELINED_REQUESTS
             or not sql
             # Failing the Bind of a COMMIT would leave the transaction open, unlike a real failed COMMIT.
@@ -249,14 +261,14 @@ class PostgresFilter(RequestResponseFilter):
     def _rewrite_state_query(self, request: FrontendMessage) -> bytes | None:
         """Return the message to send in place of a query about the server's state, or None to keep the query.
 
-        A named prepared statement is never replaced, because it would still return the false result after the fault has
-        been reverted.
+        A fault replaces such a query to make the server look like a standby. A named prepared statement is never
+        replaced, because it would keep returning the fake result after the fault has been reverted.
         """
         if request.kind not in (b"Q", b"P") or not postgres_codec.has_complete_body(request):
             return None
         if request.kind == b"P" and not request.body.startswith(b"\0"):
             return None
-        # A Parse begins with the statement's name, here empty.
+        # A Parse message begins with the statement's name. The name is empty here, so only its terminator is skipped.
         sql_start = 1 if request.kind == b"P" else 0
         sql, _, parameter_types = request.body[sql_start:].partition(b"\0")
         if not sql.isascii() or (replacement_sql := self.injected_state(PostgresRequest(sql.decode()))) is None:
@@ -273,6 +285,7 @@ class PostgresFilter(RequestResponseFilter):
         return postgres_codec.encode_parameter_status(b"in_hot_standby", b"on" if self._reported_standby else b"off")
 
     def _should_report_standby(self) -> bool:
+        """Return whether an active fault makes the server look like a hot standby."""
         return self.injected_state(PostgresRequest("", is_idle=True)) is not None
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
@@ -287,6 +300,7 @@ class PostgresFilter(RequestResponseFilter):
             and self._server_is_ready
             and self._reported_standby != self._should_report_standby()
         ):
+            # Announce the change between primary and standby just before the final ReadyForQuery.
             self._forward_replacing_errors(self._backend_reader, data[:-_READY_FOR_QUERY_BYTES], now, out)
             status_message = self._toggle_standby() if self._backend_reader.at_message_boundary else b""
             self.pipeline.emit(DOWNSTREAM, None, status_message, now, out)

@@ -2,9 +2,13 @@
 
 Each address is replaced with that of the server's proxy, so that clients do not bypass the proxies.
 
-A value that an application has stored may look like an address. The rewriter therefore pairs replies with commands, and
-changes only the replies to *topology queries* such as CLUSTER SLOTS, as well as redirections and Sentinel events. It
-finds the addresses with regular expressions, so it needs no memory beyond the reply itself.
+A value that an application has stored may look like an address, and must not be changed. The rewriter therefore pairs
+replies with commands, and changes only two kinds of replies:
+
+- Replies to *topology queries*, such as CLUSTER SLOTS.
+- *Unsolicited* replies, which contain addresses that the client did not ask for: redirections and Sentinel events.
+
+The rewriter finds the addresses with regular expressions, so it never builds a parsed copy of a reply.
 """
 
 from __future__ import annotations
@@ -21,14 +25,19 @@ from raftchaos.proxy.protocols.request_response import ProtocolError
 
 ReplyRewrite = Callable[[bytes, AddressMapper], bytes]
 
-_MAX_UNSOLICITED_BYTES: Final = 1024  # The limit on a redirection or a Sentinel event.
+_MAX_UNSOLICITED_BYTES: Final = 1024  # The maximum size of a redirection or a Sentinel event.
 _BULK_STRING: Final = rb"\$\d{1,3}\r\n([^\r]*)\r\n"
 _ADDRESS_FIELD: Final = re.compile(
     rb"(\$\d\d?\r\n(name|ip|endpoint|hostname|port|tls-port|master-host|master-port)\r\n)(?::(\d{1,5})\r\n|%s)"
     % _BULK_STRING
 )
-"""Groups: the encoded name, the name, and the value as an integer or as a string."""
+"""A named field that holds part of an address.
+
+Groups: the RESP-encoded field name, the plain field name, the value if it is an integer, and the value if it is a
+string.
+"""
 _ADDRESS_FIELD_GROUP: Final = re.compile(rb"(?:%s){2,8}" % _ADDRESS_FIELD.pattern)
+"""The consecutive address fields that describe one server."""
 _SLOT_OWNER: Final = re.compile(
     rb"(\*[34]\r\n)(?:%s|\$-1\r\n|_\r\n):(\d{1,5})\r\n(\$40\r\n\w{40}\r\n)((?:[*%%][1-9]\r\n(?:%s){1,2})?)"
     % (_BULK_STRING, _ADDRESS_FIELD.pattern)
@@ -44,10 +53,17 @@ _SENTINEL_EVENT: Final = re.compile(
 )
 """A Pub/Sub message. Groups: everything before the payload, the channel, and the payload."""
 _SWITCH_MASTER_DETAILS: Final = re.compile(rb"(\S+) (\S+) (\d{1,5}) (\S+) (\d{1,5})")
-"""Groups: the primary's name, its old host and port, and its new host and port."""
+"""The payload of a +switch-master event.
+
+Groups: the primary's name, its old host and port, and its new host and port.
+"""
 _INSTANCE_DETAILS: Final = re.compile(rb"((?:^master|^slave|^sentinel| @) )(\S+) (\S+) (\d{1,5})\b")
-"""Groups: the instance's type, name, host and port."""
-_EMPTY_REPLY_PREFIXES: Final = (b"-", b"*0\r", b"*-1\r", b"_")  # A topology query may also get an error, or nothing.
+"""A Redis or Sentinel server in the payload of an event. Sentinel calls such a server an *instance*.
+
+Groups: the instance's type, name, host and port.
+"""
+_EMPTY_REPLY_PREFIXES: Final = (b"-", b"*0\r", b"*-1\r", b"_")
+"""The first bytes of a reply that lists no servers: an error, an empty array or a null."""
 
 
 def _encode_bulk(text: bytes, kind: bytes = b"$") -> bytes:
@@ -73,7 +89,10 @@ def _replace_fields(data: bytes, values: dict[bytes, bytes]) -> bytes:
 
 
 def _rewrite_server_fields(reply: bytes, map_address: AddressMapper) -> bytes:
-    """Rewrite servers that are described by named fields, as in CLUSTER SHARDS and Sentinel's lists."""
+    """Rewrite the addresses in a reply that describes servers by named fields.
+
+    CLUSTER SHARDS and Sentinel commands such as SENTINEL REPLICAS have such replies.
+    """
 
     def rewrite_server(match: re.Match[bytes]) -> bytes:
         fields = {
@@ -96,7 +115,10 @@ def _rewrite_server_fields(reply: bytes, map_address: AddressMapper) -> bytes:
 
 
 def _rewrite_instance_name(name: bytes, port: bytes, new_host: bytes, new_port: bytes) -> bytes:
-    """Return an instance's name with the new address if the name is an address. Sentinel names replicas that way."""
+    """Return the new address if the instance is named after its old address, and otherwise return `name`.
+
+    Sentinel names each replica after its address, as in "host:port".
+    """
     if not name.endswith(b":" + port):
         return name
     return (b"[%s]:%s" if b":" in new_host else b"%s:%s") % (new_host, new_port)
@@ -122,6 +144,7 @@ def _rewrite_cluster_nodes(reply: bytes, map_address: AddressMapper) -> bytes:
         if not int(old_port):  # The node has no address.
             return match[0]
         host, port = _map_encoded_address(old_host, old_port, map_address)
+        # A value with "=" is an auxiliary field, not a hostname.
         if hostname and b"=" not in hostname:
             hostname = b"," + host
         return b"%s%s:%s%s%s" % (node_id, host, port, bus_port, hostname)
@@ -185,7 +208,10 @@ _TOPOLOGY_QUERIES: Final[dict[tuple[str, str], ReplyRewrite]] = {
 _UNPAIRED_REPLY_COMMANDS: Final = frozenset(
     {"monitor", "sync", "psync", "subscribe", "unsubscribe", "psubscribe", "punsubscribe", "ssubscribe", "sunsubscribe"}
 )
-"""Commands after which replies no longer pair up with commands. The same holds for CLIENT REPLY."""
+"""Commands after which the server no longer sends exactly one reply per command.
+
+CLIENT REPLY has the same effect, but is checked separately because it consists of two words.
+"""
 _INSPECTED_COMMANDS: Final = frozenset(
     name.encode() for name in ("cluster", "sentinel", "client", *_UNPAIRED_REPLY_COMMANDS)
 )
@@ -202,7 +228,8 @@ class RedisAddressRewriter(AddressRewriter):
         self._reply_count = 0
         # The topology queries that have no reply yet, each with its position among the commands.
         self._pending_queries: deque[tuple[int, ReplyRewrite]] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
-        # Without pairing, the first reply that has the expected form is taken as the reply to a query.
+        # Whether the nth reply still answers the nth command. Once this is false, the first reply that has the expected
+        # form is taken as the reply to the oldest pending query.
         self._replies_are_paired = True
         # The number of bytes of the current reply that may be buffered, or None between replies.
         self._buffer_limit: int | None = None
@@ -255,6 +282,7 @@ class RedisAddressRewriter(AddressRewriter):
     def _on_reply_fragment(self, data: bytes, *, is_last: bool, is_push: bool) -> bytes:
         """Return the bytes to send for a fragment. A reply that may contain addresses is buffered until it ends."""
         if self._buffer_limit is None:
+            # ">" starts a push message, which answers no command.
             if self._may_answer_query() and data[:1] != b">":
                 self._buffer_limit = limits.MAX_REWRITE_BYTES
             elif data[:1] == b"-" or (not self._replies_are_paired and data[:1] in b"*>"):
@@ -296,7 +324,7 @@ class RedisAddressRewriter(AddressRewriter):
             if not self._replies_are_paired and (servers or reply.startswith(_EMPTY_REPLY_PREFIXES)):
                 self._pending_queries.popleft()
             if servers:
-                # With the servers sorted, each server of a cluster gets the same proxy port every time.
+                # Map the servers in sorted order, so that each one is assigned the same proxy port every time.
                 proxy_addresses = {server: self.map_address(server) for server in sorted(servers)}
                 return rewrite(reply, proxy_addresses.__getitem__)
         return _rewrite_unsolicited(reply, self.map_address) if len(reply) <= _MAX_UNSOLICITED_BYTES else reply

@@ -1,10 +1,8 @@
 """Incremental parsers that find the boundaries of Redis commands and replies in RESP2 and RESP3.
 
-Only lengths and the first two words of a command are read, so large values cost little and are never buffered. See
-https://redis.io/docs/latest/develop/reference/protocol-spec/.
-
-RESP is Redis' serialization protocol. The parsers yield *fragments*, which are consecutive bytes of one command or
-reply.
+RESP is Redis' serialization protocol; see https://redis.io/docs/latest/develop/reference/protocol-spec/. The parsers
+read only the length fields and the first two words of each command, so large values cost little and are never buffered.
+They yield *fragments*, which are consecutive bytes of one command or reply.
 """
 
 from __future__ import annotations
@@ -15,8 +13,11 @@ from typing import Final, NamedTuple
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
 _MAX_LINE_BYTES: Final = 64 * 1024
-"""The limit on a buffered line or on the first words of a command. Redis has the same limit for lines."""
-_MAX_SIMPLE_COMMAND_BYTES: Final = 1024  # Larger commands do not use the shortcut `read_single`.
+"""The maximum number of bytes to buffer for one line, or for the first two words of a command.
+
+Redis itself limits lines to the same size.
+"""
+_MAX_SHORTCUT_COMMAND_BYTES: Final = 1024  # Larger commands do not use the shortcut `read_single`.
 _PARSED_WORDS: Final = 2  # The command's name and its first argument.
 _BULK_TYPES: Final = b"$=!"  # Bulk string, verbatim string and bulk error
 _SEQUENCE_TYPES: Final = b"*~>"  # Array, set and push
@@ -43,19 +44,19 @@ class CommandReader:
         """The incomplete start of a command, or an incomplete length line within one."""
         self._remaining_arguments = 0
         self.remaining_bytes = 0
-        """The number of bytes that are missing from the current argument."""
+        """The number of bytes of the current argument that have not been read yet."""
 
     def read_single(self, data: bytes) -> bytes:
-        """Return the lowercase name if `data` is exactly one small command at a command boundary, and b"" otherwise.
+        """Return the lowercase name of the command if `data` is exactly one small command, and b"" otherwise.
 
-        This shortcut is four times as fast as `feed`.
+        The result is also b"" while an earlier command is incomplete. This shortcut is four times as fast as `feed`.
         """
         if (
             self._remaining_arguments
             or self.remaining_bytes
             or self.buffer
             or data[:1] != b"*"
-            or len(data) > _MAX_SIMPLE_COMMAND_BYTES
+            or len(data) > _MAX_SHORTCUT_COMMAND_BYTES
         ):
             return b""
         lines = data.split(b"\r\n")
@@ -89,7 +90,11 @@ class CommandReader:
             raise ProtocolError
 
     def _read_command_start(self, data: bytes, offset: int) -> tuple[int, RedisCommand] | None:
-        """Parse the first words of a command. Return the offset after them and the command, or None if incomplete."""
+        """Parse the first two words of a command.
+
+        Returns:
+            A tuple of the offset after those words and the parsed command, or None if more data is needed.
+        """
         end = data.find(b"\n", offset)
         if end < 0:
             return None
@@ -117,7 +122,11 @@ class CommandReader:
         return offset, _make_command(words)
 
     def _skip_arguments(self, data: bytes, offset: int) -> tuple[int, bool]:
-        """Skip the available arguments, and return the offset reached and whether the command is complete."""
+        """Skip the arguments, as far as they are in `data`.
+
+        Returns:
+            A tuple of the new offset and a flag that is true if the command is complete.
+        """
         while self._remaining_arguments or self.remaining_bytes:
             if not self.remaining_bytes:
                 end = data.find(b"\n", offset)
@@ -154,15 +163,19 @@ class ReplyReader:
     __slots__ = ("_is_error", "_is_push", "_partial_line", "_remaining_values", "remaining_bytes")
 
     def __init__(self) -> None:
-        self._partial_line = b""  # Already yielded, but kept until the line can be parsed.
-        self._remaining_values = 0  # The values of the current reply that have not started yet.
+        # An incomplete line. Its bytes were already yielded, but it still has to be parsed.
+        self._partial_line = b""
+        self._remaining_values = 0  # The number of values in the current reply that have not started yet.
         self._is_push = False
         self._is_error = False
         self.remaining_bytes = 0
-        """The number of bytes that are missing from the current value."""
+        """The number of bytes of the current value that have not been read yet."""
 
     def is_single_reply(self, data: bytes) -> bool:
-        """Return whether `data` is exactly one string, integer or error at a reply boundary, and needs no `feed`."""
+        """Return whether `data` is exactly one string, integer or error, and no earlier reply is incomplete.
+
+        If so, the caller can use `data` directly instead of calling `feed`.
+        """
         if self._remaining_values or self.remaining_bytes or self._partial_line or data[-2:] != b"\r\n":
             return False
         if data[0] == _BULK_STRING_TYPE:

@@ -1,12 +1,13 @@
 """The protocol filter for Redis, which pairs replies with commands and injects error replies.
 
-A command that a fault rejects never reaches the server. Its error is sent after the replies to all earlier commands. If
-the command is part of a transaction, EXEC then fails with EXECABORT and nothing is executed, as on a real server. To
-achieve that, the filter sends DISCARD in place of EXEC.
+A command that a fault rejects never reaches the server. The filter sends the error to the client after the replies to
+all earlier commands. If the rejected command is part of a transaction, the whole transaction must fail, as it would on
+a real server. The filter therefore sends DISCARD to the server in place of EXEC, and replies to the client with
+EXECABORT.
 
 A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
-server, and DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to the list
-`out`.
+server, and DOWNSTREAM the opposite. Methods do no I/O: they append instructions, such as "send these bytes", to the
+list `out`.
 """
 
 from __future__ import annotations
@@ -28,27 +29,40 @@ _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
 _EXECABORT_PREVIOUS_ERRORS: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 _EXECABORT_PREFIX: Final = b"-EXECABORT Transaction discarded because of: "
 _MAX_QUEUED_COMMANDS: Final = 100
-"""The limit on the commands of a transaction that are remembered.
+"""The maximum number of commands that the filter remembers for one transaction.
 
-A fault that is injected in the middle of the transaction can then still reject them.
+The filter remembers commands so that a fault that starts in the middle of a transaction can still reject them at EXEC.
 """
 _MAX_REWRITTEN_REPLY_BYTES: Final = 256 * 1024
-"""The limit on a reply about the server's state that a fault rewrites. A reply to INFO has about 5 KB."""
+"""The maximum size of a reply that a fault can rewrite.
+
+Such replies describe the state of the server. For comparison, a reply to INFO is about 5 KB.
+"""
 _MAX_NAME_LENGTH: Final = 33
-"""One more than the longest valid command name, so that a truncated name stays invalid."""
+"""The length to which command names are truncated.
+
+It is one more than `_COMMAND_NAME` allows, so that a name that is too long is still invalid after truncation.
+"""
 _MAX_ARGUMENT_LENGTH: Final = 1024
 _ERROR_TYPE: Final = ord("-")
 _TRANSACTION_END_COMMANDS: Final = ("exec", "discard", "reset")
 _SUBSCRIPTION_COMMANDS: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
 _UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
-"""Commands after which replies no longer pair up with commands. For CLIENT, this applies only to CLIENT REPLY."""
+"""Commands after which the server no longer sends exactly one reply per command.
+
+Of the CLIENT subcommands, only CLIENT REPLY has this effect.
+"""
 
 _SUBSCRIBED_COUNTER: Final = "unread_subscribed"
+"""The name of the counter for connections that are no longer parsed because the client has become a subscriber.
+
+MONITOR, SYNC and PSYNC count as subscriptions too.
+"""
 
 _STATE_CHANGING_COMMANDS: Final = frozenset(
     name.encode() for name in ("multi", *_TRANSACTION_END_COMMANDS, *_SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
 )
-"""Commands that change the state of the connection, and therefore need the full parser."""
+"""Commands that change the state of the connection. They must not take the shortcut in `parse_passively`."""
 _COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
 
 
@@ -57,9 +71,9 @@ class InjectedReply(NamedTuple):
 
     data: bytes
     replaces_reply: bool = False
-    """Whether this replaces a reply from the server, as opposed to answering a command that was not forwarded."""
+    """True if this replaces a reply from the server, and False if it answers a command that was not forwarded."""
     rewrite: Callable[[bytes], bytes] | None = None
-    """If set, computes the reply from the server's complete reply."""
+    """If set, a function that takes the server's complete reply and returns the reply to send instead of `data`."""
 
 
 class RedisFilter(RequestResponseFilter):
@@ -82,8 +96,10 @@ class RedisFilter(RequestResponseFilter):
         super().__init__(pipeline, self._command_reader)
         # The replies that the client is waiting for, in order. An integer n stands for n ordinary server replies.
         self._expected_replies: deque[int | InjectedReply] = deque()
-        self._transaction_failed: bool | None = None  # None outside a transaction.
-        self._queued_commands: list[RedisCommand] = []  # The commands that were queued while no fault was active.
+        # Whether a command of the open transaction was rejected, or None outside a transaction.
+        self._transaction_failed: bool | None = None
+        # The commands of the open transaction that the client sent while no fault was active.
+        self._queued_commands: list[RedisCommand] = []
         self._reply_buffer = b""  # The start of a reply that will be rewritten.
 
     @property
@@ -98,6 +114,7 @@ class RedisFilter(RequestResponseFilter):
         return direction == UPSTREAM and len(self._expected_replies) >= limits.MAX_PIPELINED_REQUESTS
 
     def skippable_bytes(self, direction: int) -> int:
+        """Return how many bytes may bypass the filter: the rest of the current value, except its last byte."""
         reader = self._command_reader if direction == UPSTREAM else self._reply_reader
         return reader.remaining_bytes - 1
 
@@ -143,7 +160,8 @@ class RedisFilter(RequestResponseFilter):
     def _exec_error(self) -> bytes:
         """Return the error with which EXEC must fail, or b"" if it may proceed.
 
-        Like a real server, the filter checks the queued commands again at this point.
+        A real server checks the queued commands again at EXEC. Likewise, the active toxics can now reject the commands
+        that were queued before their faults started.
         """
         if self._transaction_failed:
             return _EXECABORT_PREVIOUS_ERRORS
@@ -206,13 +224,19 @@ class RedisFilter(RequestResponseFilter):
     # ---- Connection state
 
     def on_request_forwarded(self, request: RedisCommand) -> None:
+        """Record that the server receives this command.
+
+        Raises:
+            ProtocolError: After this command, replies can no longer be paired with commands.
+        """
         name = request.name
         if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
             if name == "client":
                 raise ProtocolError
             raise ProtocolError(_SUBSCRIBED_COUNTER)
         if name in _SUBSCRIPTION_COMMANDS:
-            # In RESP2, published messages look like replies. In RESP3, the command gets no regular reply.
+            # A subscription breaks the pairing of replies with commands. In RESP2, published messages look like
+            # replies. In RESP3, the command gets no regular reply.
             raise ProtocolError(_SUBSCRIBED_COUNTER)
         if name == "multi":
             self._transaction_failed = False
@@ -227,6 +251,7 @@ class RedisFilter(RequestResponseFilter):
             self._queued_commands.append(RedisCommand(name[:_MAX_NAME_LENGTH], request.argument[:_MAX_ARGUMENT_LENGTH]))
         if name:
             self.command_timer.on_request(_display_name(name.encode()))
+        # A fault can rewrite the reply to a query about the server's state, such as INFO.
         if self.toxics and (rewrite := self.injected_state(request)) is not None:
             self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
         elif name:  # An empty line gets no reply.
