@@ -42,8 +42,8 @@ class HttpError(HttpFault):
     """Selects requests by a pattern and builds their error responses.
 
     The pattern `random` selects each request independently. With `burst`, each randomly selected request starts a
-    series of errors. With `sequential`, the first requests of each client fail. If `passesInRow` is set, that many
-    requests then succeed, and the cycle repeats.
+    series of `errorsInRow` errors. With `sequential`, the first `errorsInRow` requests of each client fail. If
+    `passesInRow` is set, the next `passesInRow` requests succeed, and the cycle repeats.
     """
 
     type: ClassVar[str] = "http_error"
@@ -61,6 +61,7 @@ class HttpError(HttpFault):
         self._pattern = parameters.pattern
         self._errors_in_row = parameters.errors_in_row
         self._passes_in_row = parameters.passes_in_row or 0
+        # The parameter `per` defines what identifies a client, such as its address or a header.
         self._client_key = ClientKey(parameters.per)
         self._errors_left_in_burst = 0
         self._requests_by_client = LruTable[int]()
@@ -73,9 +74,11 @@ class HttpError(HttpFault):
             content_type, body, provider_headers = (
                 self._custom_error if self._provider is None else provider_error_response(self._provider, status)
             )
-            lines = {name.lower(): f"{name}: {value}" for name, value in {**provider_headers, **self._headers}.items()}
+            header_lines = {
+                name.lower(): f"{name}: {value}" for name, value in {**provider_headers, **self._headers}.items()
+            }
             self._response_cache[key] = self.encode_response(
-                status, body.encode(), request, *lines.values(), content_type=content_type
+                status, body.encode(), request, *header_lines.values(), content_type=content_type
             )
         return self._response_cache[key]
 
@@ -88,19 +91,25 @@ class HttpError(HttpFault):
     def selects_request(
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
-        """Return whether the request matches, is in the sample, and is selected by the pattern."""
+        """Return whether the request gets an error.
+
+        The request must satisfy the parameter `match`, come from a client that the parameter `sample` includes, and be
+        selected by the pattern.
+        """
         if self._pattern == "burst":
             return self._selects_for_burst(connection_number, request_number, client, exchange)
         if not super().selects_request(connection_number, request_number, client, exchange):
             return False
         if self._pattern == "sequential":
             client_key = self._client_key.extract(client.address, connection_number, exchange.head) or ""
+            # `skip_by_probability` counts the request as not selected, and returns False.
             return self._advance_sequence(client_key) or self.skip_by_probability()
         return True
 
     def _selects_for_burst(
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
+        """Return whether the request continues the current burst of errors or starts a new one."""
         if self._errors_left_in_burst and self.match.matches_request(exchange.head):
             if not self.samples_request(connection_number, client, exchange):
                 return False

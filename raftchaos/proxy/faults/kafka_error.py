@@ -1,9 +1,9 @@
 """The `kafka_error` fault, which answers Kafka requests with broker errors or throttles a client.
 
-Each error appears in the same responses and fields as with a real broker. For most errors, the proxy responds without
-forwarding the request. If only some of a request's topics match, the others are forwarded and the errors are merged
-into the broker's response. Metadata errors, errors that follow a write, and throttling are applied by rewriting the
-response.
+Each error appears in the same responses and fields in which a real broker would report it. For most errors, the proxy
+responds without forwarding the request. If only some of a request's topics match, the others are forwarded and the
+errors are merged into the broker's response. In three cases, the proxy forwards the whole request and rewrites the
+response: for Metadata requests, for errors that a broker reports after it has written the records, and for throttling.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
 *effect* is a set of named counters that report what it has done.
@@ -35,7 +35,7 @@ _LOADED_GROUP_APIS: Final = (
     kafka.OFFSET_FETCH,
     kafka.GROUP_HEARTBEAT,
 )
-# A coordinator that is still loading its groups rejects `_LOADED_GROUP_APIS`, but accepts heartbeats.
+# A coordinator that is still loading its groups rejects the requests listed above, but accepts Heartbeat requests.
 _COORDINATOR_APIS: Final = (*_LOADED_GROUP_APIS, kafka.HEARTBEAT)
 
 _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
@@ -69,6 +69,7 @@ _ERRORS: Final[dict[str, tuple[int, tuple[Api, ...]]]] = {
 }
 """For each error, Kafka's error code and the kinds of request to which a broker can respond with that code."""
 _THROTTLE = 0
+"""The entry for throttling in `_ERRORS` has this code, which means "no error" in Kafka."""
 _LEADER_NOT_AVAILABLE = 5
 _NOT_LEADER_OR_FOLLOWER = 6
 _FETCH_SESSION_ID_NOT_FOUND = 70
@@ -88,25 +89,29 @@ class KafkaErrorToxic(KafkaToxic):
         self._fault = fault
         self._connection_number = connection_number
         self._request_number = -1
+        # While the client is throttled, its requests are held back until this time.
         self._muted_until = 0.0
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_kafka":  # HTTP faults skip Kafka, but this fault acts on it.
+        # "skipped_kafka" reports a Kafka connection, which this fault does support.
+        if kind != "skipped_kafka":
             self._fault.effect.add(kind, count)
 
     def shapes(self, direction: int) -> bool:
         return direction == UPSTREAM and self._fault.error_code == _THROTTLE
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Hold back the client's data until the throttle time has passed."""
         return [(max(at, self._muted_until), data)]
 
     def handles_api(self, key: int) -> bool:
         return key in self._fault.api_keys
 
     def _selects(self, matches: object) -> bool:
-        """Return whether the current request gets the error, and count the request.
+        """Return whether the current request gets the error, and record the decision in the effect counters.
 
-        `matches` is truthy if the request matches the fault. For example, it may be the list of matching topics.
+        `matches` is truthy if the request satisfies the parameter `match`. For example, it may be the list of matching
+        topics.
         """
         fault = self._fault
         if not matches:
@@ -118,6 +123,7 @@ class KafkaErrorToxic(KafkaToxic):
         return True
 
     def change_request(self, request: RequestHeader, frame: bytes) -> RequestChange | None:
+        """Decide how to inject the error into a request or its response. Return None to leave both unchanged."""
         fault = self._fault
         api = request.api
         assert api is not None
@@ -130,7 +136,8 @@ class KafkaErrorToxic(KafkaToxic):
             return self._reject_group_request(request, message.fields)
         topics = message.fields["topics"] or []
         matching_topics = [topic for topic in topics if fault.matches(topic, message.fields.get("group"))]
-        if fault.error_code == _THROTTLE:  # A Fetch request within a session may name no topic at all.
+        # A Fetch request within a fetch session may name no topics. It still matches if the fault lists none.
+        if fault.error_code == _THROTTLE:
             is_selected = request.expects_response and self._selects(matching_topics or not fault.topic_globs)
             return (
                 RequestChange(frame, rewrite_response=lambda response, now: self._throttle(request, response, now))
@@ -145,8 +152,9 @@ class KafkaErrorToxic(KafkaToxic):
                 else None
             )
         if api is kafka.FETCH and "epoch" in message.fields:
-            # Requests within a fetch session name only the partitions that have changed. Answer like a broker that has
-            # lost the session, so that the client names all of them again. Epoch -1 then prevents a new session.
+            # Requests within a fetch session (epoch > 0) name only the partitions that have changed. Answer like a
+            # broker that has lost the session, so that the client names all of its partitions again. In the client's
+            # next request, set the epoch to -1 so that the broker does not create a new session.
             if message.fields["epoch"] > 0:
                 return RequestChange(local_response=request.encode_response({"error": _FETCH_SESSION_ID_NOT_FOUND}))
             message.fields["epoch"] = -1
@@ -159,17 +167,18 @@ class KafkaErrorToxic(KafkaToxic):
     ) -> RequestChange:
         """Fail the matching topics of a request, and forward the other topics to the broker."""
         api = request.api
+        # LEADER_NOT_AVAILABLE appears only in Metadata responses. Other responses report NOT_LEADER_OR_FOLLOWER.
         code = _NOT_LEADER_OR_FOLLOWER if self._fault.error_code == _LEADER_NOT_AVAILABLE else self._fault.error_code
         assert api is not None
         failed_topics = [
             {
-                **{name: topic[name] for name in ("name", "id") if name in topic},
+                **{key: topic[key] for key in ("name", "id") if key in topic},
                 "partitions": [{"index": partition["index"], "error": code} for partition in topic["partitions"] or ()],
             }
             for topic in matching_topics
         ]
-        failed_ids = set(map(id, matching_topics))
-        message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in failed_ids]
+        failed_object_ids = set(map(id, matching_topics))
+        message.fields["topics"] = [topic for topic in message.fields["topics"] if id(topic) not in failed_object_ids]
         if not message.fields["topics"]:
             return RequestChange(local_response=request.encode_response({"topics": failed_topics}))
         # Set the maximum wait to 0, because a broker returns Fetch errors without waiting.
@@ -180,6 +189,8 @@ class KafkaErrorToxic(KafkaToxic):
             if api is not kafka.FETCH:
                 response.fields["topics"] = [*failed_topics, *(response.fields["topics"] or ())]
                 return response.encode()
+            # A Fetch response may be large, so it is decoded only up to "count", the length of its topic array. The
+            # failed topics are inserted directly after that field.
             response.fields["count"] = (response.fields["count"] or 0) + len(failed_topics)
             topic_schema = api.response_schema[-1].kind
             assert isinstance(topic_schema, tuple)
@@ -195,11 +206,13 @@ class KafkaErrorToxic(KafkaToxic):
 
     def _reject_group_request(self, request: RequestHeader, fields: FieldValues) -> RequestChange | None:
         """Answer a request about consumer groups with the error, if all of its groups match."""
+        # "count" is the number of keys in a FindCoordinator request. Only requests with one key are supported.
         if fields.get("count", 1) != 1:
             raise ProtocolError
         group_entries = (fields["groups"] or ()) if "groups" in fields else [fields]
         groups = [entry["group"] for entry in group_entries]
-        # Any other key type means that a producer is looking for its transaction coordinator.
+        # "type" is the key type of a FindCoordinator request: 0 for a consumer group. Any other value means that a
+        # producer is looking for its transaction coordinator.
         is_about_group = not fields.get("type")
         if not self._selects(is_about_group and groups and all(self._fault.matches(None, group) for group in groups)):
             return None
@@ -270,6 +283,7 @@ class KafkaError(TrafficFault):
         self.topic_globs = [Glob(topic) for topic in match.topic or ()]
         self._group_globs = [Glob(group) for group in match.group or ()]
         named_apis = [_APIS_BY_NAME[name.replace("_", "")] for name in match.api or ()]
+        # If `match` names consumer groups, omit the APIs whose requests do not name a group.
         self.api_keys = {
             api.key
             for api in named_apis or default_apis
@@ -277,7 +291,10 @@ class KafkaError(TrafficFault):
         }
 
     def matches(self, topic: FieldValues | None, group: bytes | None) -> bool:
-        """Return whether the matcher accepts a topic and a consumer group. Either is None if the request has none."""
+        """Return whether a topic and a consumer group satisfy the parameter `match`.
+
+        `topic` is None if the request has no topic, and `group` is None if it has no consumer group.
+        """
         name = None
         if topic is not None:
             name = topic.get("name") or TOPIC_NAMES.get(topic.get("id", 0))
@@ -288,6 +305,7 @@ class KafkaError(TrafficFault):
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self.sample is not None and not self.sample.contains(client.address, connection_number):
-            self.effect.add("control")  # Clients outside the sample form the control group.
+            # The parameter `sample` limits the fault to some clients. The others are counted as the control group.
+            self.effect.add("control")
             return None
         return KafkaErrorToxic(self, connection_number)

@@ -1,7 +1,8 @@
 """The `latency` fault, which delays data while preserving its order and throughput.
 
-If the parameters `match` or `sample` refer to properties of HTTP requests, only the selected requests and responses are
-delayed. Otherwise, all data of the selected connections is delayed.
+The parameter `match` selects traffic by its properties, and `sample` selects a share of the clients. If either refers
+to properties of HTTP requests, only the selected requests and responses are delayed. Otherwise, all data of the
+selected connections is delayed.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
 a request with its response. The fault's *effect* is a set of named counters that report what it has done.
@@ -35,7 +36,8 @@ QuantilePoints = list[tuple[float, float]]
 class LatencyToxic(HttpToxic["Latency"]):
     """Delays the data of one connection.
 
-    All parts of an HTTP message get the same delay. In other protocols, each burst (the data of one read) gets its own.
+    All parts of an HTTP message get the same delay. In other protocols, a delay is drawn for each *burst*, which is the
+    data of one socket read.
     """
 
     __slots__ = (
@@ -55,6 +57,7 @@ class LatencyToxic(HttpToxic["Latency"]):
         self._last_counted_exchange = -1
         # The number of the exchange whose response is a stream of server-sent events.
         self._stream_exchange = -1
+        # Finds the end of the server-sent event that is being forwarded.
         self._current_event = EventCountdown(1)
         self._event_due_at = 0.0
         # For each direction, the number of the current exchange and its delay.
@@ -91,20 +94,21 @@ class LatencyToxic(HttpToxic["Latency"]):
         """Send each server-sent event `delay` seconds after the previous one. The response head is not delayed."""
         if exchange_number != self._stream_exchange:
             self._stream_exchange = exchange_number
-            self._current_event = EventCountdown(1)  # The head ends with an empty line, like an event.
+            # The head ends with an empty line, so treat it as the first event.
+            self._current_event = EventCountdown(1)
         chunks: TimedChunks = []
         self._event_due_at = max(self._event_due_at, at)
         while data:
             has_event_ended = self._current_event.done
-            # Send the line break that ends an HTTP chunk together with the event. Clients would otherwise wait for it
-            # before they read the event.
-            piece_bytes = len(data) - len(data.lstrip(b"\r\n")) if has_event_ended else 0
-            if has_event_ended and not piece_bytes:
+            # In a chunked response, a line break follows the event to end the HTTP chunk. Send that line break together
+            # with the event, because clients do not read the event until its chunk is complete.
+            piece_length = len(data) - len(data.lstrip(b"\r\n")) if has_event_ended else 0
+            if has_event_ended and not piece_length:
                 self._current_event = EventCountdown(1)
                 self._event_due_at += delay
-            piece_bytes = piece_bytes or self._current_event.consume(data)
-            chunks.append((self._event_due_at, data[:piece_bytes]))
-            data = data[piece_bytes:]
+            piece_length = piece_length or self._current_event.consume(data)
+            chunks.append((self._event_due_at, data[:piece_length]))
+            data = data[piece_length:]
         return chunks
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
@@ -124,7 +128,10 @@ class LatencyToxic(HttpToxic["Latency"]):
 
 
 class EventLatencyToxic(LatencyToxic):
-    """A latency toxic for `everyEvent`, which needs response heads to recognize event streams."""
+    """A latency toxic for the parameter `everyEvent`, which delays each server-sent event separately.
+
+    The toxic needs to see response heads in order to recognize event streams.
+    """
 
     __slots__ = ()
 
@@ -141,13 +148,14 @@ class RequestLatencyToxic(LatencyToxic):
 
     def __init__(self, fault: Latency, connection_number: int, client: ClientInfo) -> None:
         super().__init__(fault, connection_number, client)
-        # The decisions that have been made for exchanges that are still open, by exchange number.
+        # Whether each open exchange is selected, by exchange number.
         self._selected_by_exchange: dict[int, bool] = {}
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         self.fault.effect.add(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
+        """Add a header that names the fault to a selected response, if the fault is configured to do so."""
         if direction == DOWNSTREAM and self.fault.sends_name_header and self._is_selected(exchange):
             return NameHeaderEdit(self.fault)
         return None
@@ -171,12 +179,12 @@ class RequestLatencyToxic(LatencyToxic):
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if exchange is None or (self.fault.match.needs_response and exchange.response is None):
-            return [(at, data)]  # This is not HTTP, or the status that the matcher needs is not known yet.
+            return [(at, data)]  # This is not HTTP, or `match` depends on a status that has not arrived yet.
         return super().shape(direction, exchange, at, data)
 
 
 class NameHeaderEdit(Edit):
-    """Adds the header that names the fault to a response."""
+    """Adds a response header that names the fault."""
 
     def __init__(self, fault: Latency) -> None:
         super().__init__()
@@ -208,7 +216,7 @@ class Latency(HttpFault):
         self._selects_requests = parameters.needs_http()
 
     def draw_delay(self, *decision_id: int | str) -> float:
-        """Return the delay in seconds for the data that `decision_id` identifies. It is never negative."""
+        """Return a random delay in seconds, which is never negative. The same `decision_id` gives the same delay."""
         if self._quantiles:
             return _interpolate_quantile(self._quantiles, draw(self.seed, *decision_id))
         if not self._jitter_seconds:
@@ -217,13 +225,14 @@ class Latency(HttpFault):
         return min(max(0.0, delay), limits.MAX_FAULT_DELAY_MS / 1000)
 
     def _draw_deviation(self, *decision_id: int | str) -> float:
-        """Return a random distance from the mean, in units of the jitter."""
+        """Return a random signed offset from the mean latency, as a multiple of the jitter."""
         uniform = draw(self.seed, *decision_id)
         if self._distribution == "uniform":
             return 2 * uniform - 1
         if self._distribution == "normal":  # The Box-Muller transform.
             angle = 2 * math.pi * draw(self.seed, *decision_id, "angle")
             return math.sqrt(-2 * math.log(1 - uniform)) * math.cos(angle)
+        # Draw from a Pareto distribution, and standardize the result to mean 0 and standard deviation 1.
         return (math.pow(1 - uniform, -1 / _PARETO_SHAPE) - _PARETO_MEAN) / _PARETO_DEVIATION
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
@@ -238,13 +247,13 @@ class Latency(HttpFault):
 
 def _interpolate_quantile(points: QuantilePoints, quantile: float) -> float:
     """Return the delay at a quantile between 0 and 1, interpolating linearly between the points."""
-    previous_fraction, previous_delay = points[0]
-    for fraction, delay in points:
-        if quantile <= fraction:
-            if fraction == previous_fraction:
+    previous_point_quantile, previous_delay = points[0]
+    for point_quantile, delay in points:
+        if quantile <= point_quantile:
+            if point_quantile == previous_point_quantile:
                 return delay
-            rise = (delay - previous_delay) * (quantile - previous_fraction)
-            return previous_delay + rise / (fraction - previous_fraction)
-        previous_fraction = fraction
+            rise = (delay - previous_delay) * (quantile - previous_point_quantile)
+            return previous_delay + rise / (point_quantile - previous_point_quantile)
+        previous_point_quantile = point_quantile
         previous_delay = delay
     return previous_delay

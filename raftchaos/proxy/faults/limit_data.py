@@ -27,6 +27,7 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
         self._limit_reached = False
 
     def take_over_from(self, predecessor: Toxic) -> None:
+        """Keep the byte count of the previous toxic when the fault's parameters change."""
         if isinstance(predecessor, LimitDataToxic):
             self._passed_bytes = predecessor._passed_bytes
 
@@ -34,6 +35,7 @@ class LimitDataToxic(ConnectionToxic["LimitData"]):
         return direction in self.fault.directions
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Forward the part of `data` that is within the limit, and discard the rest."""
         bytes_left = max(0, self.fault.limit_bytes - self._passed_bytes)
         allowed_data = data[:bytes_left] if len(data) > bytes_left else data
         self._passed_bytes += len(allowed_data)

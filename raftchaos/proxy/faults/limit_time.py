@@ -30,6 +30,7 @@ class LimitTimeToxic(ConnectionToxic["LimitTime"]):
         return True
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Start the timer when the first data arrives. The data itself is forwarded unchanged."""
         if not self._timer_started:
             self._timer_started = True
             self.wake_at = at + self.fault.limit_seconds

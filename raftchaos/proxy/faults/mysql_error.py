@@ -26,7 +26,7 @@ _SELECT_READ_ONLY: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\
 
 
 class MySqlError(StatementFault):
-    """Rejects statements or logins. A request is the text of a statement, or "" for a login."""
+    """Rejects statements or logins. In all methods, `request` is the text of a statement, or "" for a login."""
 
     type: ClassVar[str] = "mysql_error"
     protocol: ClassVar[str] = "mysql"
@@ -35,6 +35,7 @@ class MySqlError(StatementFault):
         super().__init__(parameters, seed)
         self._error_packet = error_packet(ERROR_NUMBERS[parameters.error], *_ERRORS[parameters.error])
         self._refuses_logins = parameters.error == "too_many_connections"
+        # If the fault is limited to certain queries, the server keeps reporting its real `read_only` setting.
         self._imitates_replica = parameters.error == "read_only" and not self.has_query_matcher
 
     def error_reply(self, request: str) -> bytes | None:
@@ -43,7 +44,10 @@ class MySqlError(StatementFault):
         return self._error_packet if request and self.command_to_refuse(request) else None
 
     def override_state_query(self, request: str) -> bytes | None:
-        """Replace a query for the variable `read_only` with one that reports it as enabled."""
+        """If `request` queries the variable `read_only`, return a replacement query that reports it as enabled.
+
+        Return None for other requests, or if the fault does not imitate a read-only replica.
+        """
         if self._imitates_replica and _SHOW_READ_ONLY.fullmatch(request):
             return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"
         match = _SELECT_READ_ONLY.fullmatch(request) if self._imitates_replica else None

@@ -17,7 +17,7 @@ class _Failure(NamedTuple):
     message: str
     """The error message, in which {} stands for the SQL command, such as UPDATE."""
     scope: str = "statements"
-    """What the error affects: "statements", "sessions" that are already open, or new "logins"."""
+    """The target of the error: "statements", "sessions" (open connections) or "logins" (new connections)."""
 
 
 _FAILURES: Final = {
@@ -45,6 +45,7 @@ class PostgreSqlError(StatementFault):
         super().__init__(parameters, seed)
         self._sqlstate = SQLSTATE_CODES[parameters.error]
         self._failure = _FAILURES[parameters.error]
+        # If the fault is limited to certain queries, the server keeps reporting its real role.
         self._imitates_replica = parameters.error == "read_only_sql_transaction" and not self.has_query_matcher
 
     def error_reply(self, request: PostgresRequest) -> bytes | None:
@@ -62,9 +63,11 @@ class PostgreSqlError(StatementFault):
         return encode_error_response("FATAL" if ends_session else "ERROR", code, message.format(command))
 
     def override_state_query(self, request: PostgresRequest) -> bytes | None:
-        """Replace a query about the server's role with one that reports a replica.
+        """Return a replacement query that makes the server appear to be a replica, or None to change nothing.
 
-        For an idle session, which has no statement, return b"on" to indicate that the server is a replica.
+        Only queries that ask whether the server is a replica are replaced. The protocol filter also calls this method
+        for an idle session, which has no query. In that case, the result b"on" tells the filter to report
+        `in_hot_standby = on` to the client.
         """
         if not self._imitates_replica:
             return None
@@ -73,7 +76,7 @@ class PostgreSqlError(StatementFault):
         if match := _SHOW_READ_ONLY.fullmatch(request.statement):
             return f"SELECT 'on'::text AS {match[1]}".encode()
         if "'" in request.statement or not request.statement.lstrip().lower().startswith("select"):
-            return None  # The function's name might appear as data rather than as a call.
+            return None  # Here `pg_is_in_recovery()` might be data, such as part of a string, and not a call.
         text, replacement_count = _IS_IN_RECOVERY_CALL.subn("(SELECT true AS pg_is_in_recovery)", request.statement)
         return text.encode() if replacement_count else None
 

@@ -1,4 +1,6 @@
-"""The `rate_limit` fault, which answers requests that exceed a token bucket with status 429 and Retry-After.
+"""The `rate_limit` fault, which limits the rate of HTTP requests with a token bucket.
+
+Requests that exceed the limit get status 429 and a Retry-After header.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
 a request with its response.
@@ -31,7 +33,8 @@ class RateLimitToxic(HttpToxic["RateLimit"]):
             return None
         wait_seconds = self.fault.take_token(self.client, self._connection_number, exchange, now)
         if wait_seconds == 0:
-            self.fault.skip_by_probability()  # A request within the limit is counted like an unselected one.
+            # The request is within the limit. Add it to the counter of requests that the fault let through.
+            self.fault.skip_by_probability()
             return None
         self.fault.effect.add_affected("requests")
         retry_header = f"Retry-After: {math.ceil(wait_seconds)}"
@@ -51,18 +54,21 @@ class RateLimit(HttpFault):
         super().__init__(parameters, seed)
         self._seconds_per_token = 1 / parameters.requests_per_second
         self._burst = parameters.burst
+        # The parameter `per` says which requests share a bucket. Any value other than "route" or "proxy" defines what
+        # identifies a client, such as its address or a header.
         self._shared_scope = parameters.per if parameters.per in ("route", "proxy") else ""
         self._client_key = None if self._shared_scope else ClientKey(parameters.per)
+        # For each bucket key, the time at which the bucket will be full again.
         self._full_at = LruTable[float]()
 
     def take_token(self, client: ClientInfo, connection_number: int, exchange: Exchange, now: float) -> float:
         """Take a token for this request and return 0, or return the seconds until a token is available."""
-        bucket = self._bucket_key(client, connection_number, exchange)
-        full_at = max(self._full_at.get(bucket, now), now)
+        bucket_key = self._bucket_key(client, connection_number, exchange)
+        full_at = max(self._full_at.get(bucket_key, now), now)
         wait_seconds = full_at + self._seconds_per_token - now - self._burst * self._seconds_per_token
         if wait_seconds > _ROUNDING_TOLERANCE_SECONDS:
             return wait_seconds
-        self._full_at.put(bucket, full_at + self._seconds_per_token)
+        self._full_at.put(bucket_key, full_at + self._seconds_per_token)
         return 0.0
 
     def _bucket_key(self, client: ClientInfo, connection_number: int, exchange: Exchange) -> str:

@@ -51,9 +51,10 @@ _KEYLESS_COMMANDS: Final = _ALLOWED_ON_STALE_REPLICA | _command_set(
     "asking bgrewriteaof bgsave dbsize flushall flushdb function keys lolwut module ping randomkey save scan script"
     " swapdb wait"
 )
+"""The commands that take no key."""
 _REPLICA_INFO: Final = {b"role:master": b"role:slave\r\nmaster_link_status:up"}
 _REPLICA_ROLE_REPLY: Final = b"*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:0\r\n$9\r\nconnected\r\n:0\r\n"
-"""A replica's reply to ROLE. It names the primary at port 0, which no client can connect to."""
+"""A replica's reply to ROLE. It gives the primary's port as 0, so that no client can connect to that address."""
 
 
 class _ServerState(NamedTuple):
@@ -65,7 +66,7 @@ class _ServerState(NamedTuple):
     """The commands that are rejected. If empty, all commands except `allowed_commands` are rejected."""
     allowed_commands: frozenset[str] = frozenset()
     info_replacements: Mapping[bytes, bytes] = {}
-    """Lines of the replies to INFO and CLUSTER INFO, each with its replacement."""
+    """A mapping from lines in the replies to INFO and CLUSTER INFO to the lines that replace them."""
 
 
 _SERVER_STATES: Final = {
@@ -106,7 +107,11 @@ _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
 
 class RedisError(RefusingFault):
-    """Rejects the commands that a server in the chosen state would reject, or the commands listed in `match`."""
+    """Rejects the commands that a server in the chosen state would reject.
+
+    If the parameter `match` lists commands, the fault rejects those instead. If `match` lists keys, only commands on
+    those keys are rejected.
+    """
 
     type: ClassVar[str] = "redis_error"
     protocol: ClassVar[str] = "redis"
@@ -125,6 +130,7 @@ class RedisError(RefusingFault):
         is_rejected = name in state.rejected_commands if state.rejected_commands else name not in state.allowed_commands
         if self._command_globs:
             is_rejected = any(glob.matches(name) for glob in self._command_globs)
+        # `request.argument` is the command's first argument, which is nearly always its key.
         if is_rejected and (not self._key_globs or any(glob.matches(request.argument) for glob in self._key_globs)):
             # A replica rejects writes as READONLY, even when its primary is down.
             if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS:

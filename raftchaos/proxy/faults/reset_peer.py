@@ -37,7 +37,7 @@ class ResetToxic(ConnectionToxic["ResetPeer"]):
 
 
 class FirstByteResetToxic(ResetToxic):
-    """Starts the timer at the first byte of one connection, and holds back the data until the reset."""
+    """Starts the timer at the first byte of one connection, and holds back all data so that it is never delivered."""
 
     __slots__ = ("_timer_started",)
 
@@ -58,6 +58,7 @@ class FirstByteResetToxic(ResetToxic):
         return [(NEVER, data)]
 
     def eof_due_at(self, direction: int, at: float) -> float:
+        """Never forward the end of the stream (EOF). If no data has arrived yet, the EOF starts the timer."""
         if not self._timer_started:
             self._timer_started = True
             self.start_timer(at)
@@ -65,8 +66,8 @@ class FirstByteResetToxic(ResetToxic):
 
     def on_wake(self, now: float) -> None:
         super().on_wake(now)
-        # Instead of resetting at once, end the streams at this toxic. The reset follows the data that has already
-        # passed.
+        # `close_mode` would reset the connection at once. `cut_mode` instead sends the reset after any data that has
+        # already passed this toxic but is still queued, for example by a latency fault.
         self.cut_mode = self.close_mode
         self.close_mode = None
 

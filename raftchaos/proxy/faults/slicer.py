@@ -16,7 +16,7 @@ from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 _NEGLIGIBLE_PAUSE_SECONDS: Final = 0.001
-"""Data that is not split and is delayed by at most this much does not count as affected."""
+"""The longest pause that is ignored when counting affected data. Data that is split always counts."""
 
 
 class SlicerToxic(ConnectionToxic["Slicer"]):
@@ -26,6 +26,7 @@ class SlicerToxic(ConnectionToxic["Slicer"]):
 
     def __init__(self, fault: Slicer, connection_number: int) -> None:
         super().__init__(fault, connection_number)
+        # For each direction, the time at which the latest piece is due.
         self._last_piece_at = [0.0, 0.0]
         self._piece_count = 0
 
@@ -70,8 +71,8 @@ class Slicer(ConnectionFault):
         if not self._variation_bytes:
             return self._average_bytes
         min_bytes = self._average_bytes - self._variation_bytes
-        size_count = 2 * self._variation_bytes + 1
-        return min_bytes + int(draw(self.seed, "size", *decision_id) * size_count)
+        possible_size_count = 2 * self._variation_bytes + 1
+        return min_bytes + int(draw(self.seed, "size", *decision_id) * possible_size_count)
 
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> SlicerToxic:
         self.effect.add("connections")

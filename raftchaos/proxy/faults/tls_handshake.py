@@ -1,7 +1,8 @@
 """The `tls_handshake` fault, which presents an invalid certificate to new clients or delays their handshake.
 
-Other faults attach a *toxic* to each connection, an object that acts on its traffic. Toxics are attached only after the
-handshake, which is too late for this fault. The proxy's listener therefore consults this fault directly.
+Other faults act through a *toxic*, an object that is attached to a connection and changes its traffic. Toxics are
+attached only after the handshake, which is too late for this fault. The proxy's listener therefore calls
+`selects_client` before each handshake, and applies the fault itself.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ _DEFAULT_DELAY_MS: Final = 5000.0
 
 
 class TlsHandshake(ConnectionFault):
-    """Selects the clients whose handshake is disturbed, and describes the disturbance."""
+    """Selects the clients whose handshake is affected, and holds the certificate defect or delay to apply."""
 
     type: ClassVar[str] = "tls_handshake"
 
@@ -25,10 +26,11 @@ class TlsHandshake(ConnectionFault):
         self.certificate_problem = parameters.problem if parameters.needs_issued_certificate else ""
         """The defect of the certificate, such as "expired", or "" if the regular certificate is used."""
         self.delay_seconds = (_DEFAULT_DELAY_MS if parameters.delay_ms is None else parameters.delay_ms) / 1000
-        """The time to wait before a handshake with the regular certificate begins."""
+        """The delay before the handshake begins. It applies only if `certificate_problem` is empty."""
 
     def selects_client(self, address: str) -> bool:
-        """Return whether the fault affects a new client with this IP address, and count the client."""
+        """Return whether the fault affects a new client with this IP address, and update the fault's counters."""
+        # The inherited `attach` selects connections, and returns a toxic only for a selected one.
         return super().attach(ClientInfo(address), 0.0) is not None
 
     def attach(self, client: ClientInfo, now: float) -> None:
@@ -37,5 +39,6 @@ class TlsHandshake(ConnectionFault):
     def affect_connection(
         self, connection_number: int, client: ClientInfo, now: float
     ) -> ConnectionToxic[TlsHandshake]:
+        """Count the connection as affected, and return a placeholder toxic that `selects_client` discards."""
         self.effect.add_affected("connections")
         return ConnectionToxic(self, connection_number)

@@ -21,7 +21,8 @@ from raftchaos.proxy.protocols.websocket.codec import FrameSlice, close_frame
 class DisableCompression(Edit):
     """Removes the extensions from an upgrade request, which disables compression.
 
-    A compressed message depends on all earlier ones, so changing one would also damage the following messages.
+    A compressed message depends on all earlier messages. With compression, changing one message would therefore also
+    damage those that follow it.
     """
 
     def edit_head(self, head: MutableHead) -> None:
@@ -38,18 +39,20 @@ class WebsocketToxic(HttpToxic["Websocket"]):
 
     def __init__(self, fault: Websocket, connection_number: int, client: ClientInfo) -> None:
         super().__init__(fault, connection_number, client)
-        # Whether the connection is a WebSocket that matches and is in the sample.
+        # Whether the connection is a WebSocket that the parameters `match` and `sample` both select.
         self._is_selected = False
-        # The following lists have one element for each direction. A message index of -1 means none.
+        # The following lists have one element for each direction. `_affected_message` holds the index of the message
+        # that the fault is acting on, or -1 if there is none.
         self._affected_message = [-1, -1]
         self._delays = [0.0, 0.0]
         self._corruptors: list[ByteCorruptor | None] = [None, None]
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        if kind != "skipped_websock":  # Other HTTP faults skip WebSockets, but this fault acts on them.
+        if kind != "skipped_websock":  # "skipped_websock" reports a WebSocket, which this fault does support.
             super().on_unsupported_traffic(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
+        """Disable compression if the request is a matching WebSocket upgrade."""
         if direction != UPSTREAM:
             return None
         is_matching_upgrade = exchange.head.upgrade and self.fault.match.matches_request(exchange.head)
@@ -64,7 +67,8 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         if self._is_selected and fault.sample is not None:
             self._is_selected = fault.sample.contains(self.client.address, self._connection_number, exchange.head)
             if not self._is_selected:
-                fault.effect.add("control")  # Clients outside the sample form the control group.
+                # Count the client in the control group, which the fault leaves unaffected.
+                fault.effect.add("control")
 
     @property
     def is_dropping_message(self) -> bool:
@@ -72,6 +76,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
 
     def on_frame(self, direction: int, piece: FrameSlice, at_frame_boundary: tuple[bool, bool]) -> DirectedChunks:
         fault = self.fault
+        # Control frames, such as pings, have a negative message index and always pass.
         if piece.message_index < 0 or not self._is_selected or direction not in fault.directions:
             return [(direction, piece.data)]
         if piece.starts_message and not self.is_reverted:
@@ -98,9 +103,11 @@ class WebsocketToxic(HttpToxic["Websocket"]):
         if has_no_effect or not fault.is_selected_by_probability(
             self._connection_number, direction, piece.message_index
         ):
+            # Count the message as one that the fault let through.
             fault.skip_by_probability()
             return
         if fault.action == "drop" and piece.compressed:
+            # Dropping a compressed message would damage the following ones.
             fault.effect.add("skipped_deflate")
             return
         fault.effect.add_affected("messages")
@@ -111,18 +118,23 @@ class WebsocketToxic(HttpToxic["Websocket"]):
             self._corruptors[direction] = corruptor = ByteCorruptor(
                 fault.corrupt_rate, "bitFlips", fault.seed, *decision_id
             )
+            # Ensure that at least one byte changes, however low the rate is.
             corruptor.corrupt_next_byte()
 
     def _corrupt(self, direction: int, piece: FrameSlice) -> bytes:
         corruptor = self._corruptors[direction]
         if corruptor is None:
             return piece.data
-        payload, corrupted_bytes = corruptor.apply(piece.data[piece.header_size :])
-        self.fault.effect.add("bytes", corrupted_bytes)
+        payload, corrupted_byte_count = corruptor.apply(piece.data[piece.header_size :])
+        self.fault.effect.add("bytes", corrupted_byte_count)
         return piece.data[: piece.header_size] + payload
 
     def _close_connection(self, direction: int, at_frame_boundary: tuple[bool, bool]) -> DirectedChunks:
-        """End the connection, and return a close frame for each direction that is not in the middle of a frame."""
+        """End the connection, and return the close frames to send.
+
+        The close frame for `direction` replaces the affected message. The opposite direction gets a close frame only if
+        it is not in the middle of a frame.
+        """
         self.close_mode = CloseMode.CLOSE
         code = self.fault.close_code
         mask = int(draw(self.fault.seed, self._connection_number, "mask") * (1 << 32)).to_bytes(4, "big")

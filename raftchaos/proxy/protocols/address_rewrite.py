@@ -1,7 +1,7 @@
 """The base class for rewriting the addresses that the servers of a cluster announce.
 
-Clients would bypass the proxy if they connected to the announced addresses, so each one is replaced by the address of
-that server's proxy. Rewriters do no I/O.
+Clients would bypass the proxies if they connected to the announced addresses. Each announced address is therefore
+replaced by the address of the proxy in front of that server. Rewriters do no I/O.
 """
 
 from __future__ import annotations
@@ -12,21 +12,24 @@ from collections.abc import Callable
 HostPort = tuple[str, int]
 """A host and a port."""
 AddressMapper = Callable[[HostPort], HostPort]
-"""Maps a server's address to the address that clients should use.
+"""A function that maps a server's announced address to the address that clients should use.
 
-An empty host stands for the server that sent the response.
+In the argument, an empty host stands for the server that sent the response.
 """
 
 
 class AddressRewriter(ABC):
-    """Rewrites the responses on one server connection. It sees exactly what the server sends and receives."""
+    """Rewrites the addresses in the responses on one connection to a server.
+
+    The rewriter sees the bytes exactly as the server sends and receives them.
+    """
 
     def __init__(self, map_address: AddressMapper, report_problem: Callable[[str], None]) -> None:
         """Create a rewriter that calls `report_problem` with a message whenever it cannot rewrite something."""
         self.map_address = map_address
         self.report_problem = report_problem
         self.buffer = bytearray()
-        """The incomplete start of a response that may contain addresses."""
+        """The bytes received so far of an incomplete response that may contain addresses."""
 
     @abstractmethod
     def on_client_data(self, data: bytes) -> None:

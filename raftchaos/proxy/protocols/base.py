@@ -25,11 +25,14 @@ class ProtocolFilter:
     is_unparsable = False
     """Whether parsing has failed. The rest of the connection is then relayed as opaque bytes."""
     must_reset = False
-    """Whether parsing has failed after a fault changed the stream, so that opaque relaying would corrupt it."""
+    """Whether the connection must be reset because parsing failed after a fault had changed the stream.
+
+    Relaying the rest as opaque bytes would then corrupt the stream.
+    """
     close_mode: CloseMode | None = None
-    """If set, the connection is closed in this way after the data that was already sent."""
+    """If set, the engine closes the connection in this mode once the data emitted so far has been delivered."""
     delayed_count = 0
-    """The number of frames that are being delayed."""
+    """The number of protocol frames that the filter is currently holding back for a fault."""
 
     def observe(self, direction: int, data: bytes, now: float) -> None:
         """Parse data that the caller relays unchanged."""
@@ -48,10 +51,11 @@ class ProtocolFilter:
         """Record that `count` bytes have bypassed the filter."""
 
     def waiting_since(self, *, client_closed: bool) -> float:
-        """Return the time since which the oldest complete request has been waiting, or `NEVER` if none is.
+        """Return the time at which the oldest unanswered request began to wait, or `NEVER` if there is none.
 
         Args:
-            client_closed: Whether the client has closed its direction. Incomplete requests then count as well.
+            client_closed: Whether the client has closed its sending side. If so, partly received requests are
+                considered too. Otherwise, only fully received requests are.
         """
         return NEVER
 
@@ -60,7 +64,7 @@ class ProtocolFilter:
 
     @property
     def has_pending_work(self) -> bool:
-        """Whether data must go through `on_data` even without toxics, to finish what a fault began."""
+        """Whether a fault's change is still in progress, so that `on_data` is needed even without active toxics."""
         return False
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:

@@ -1,8 +1,10 @@
-"""Protocol detection: identify a connection that does not speak HTTP/1.1 by its first bytes.
+"""Protocol detection: use the first bytes of a connection to identify a protocol other than HTTP/1.1.
 
 If the protocol has a `ProtocolFilter`, that filter parses the connection from then on. Any other connection is
-*opaque*: its bytes are relayed without parsing. In both cases, HTTP faults cannot affect the connection. They report
-that by incrementing a counter that names the reason, such as `skipped_redis`.
+*opaque*: its bytes are relayed without parsing. In both cases, HTTP faults cannot affect the connection. Each HTTP
+fault reports this by incrementing a *skip counter*, whose name gives the reason, such as `skipped_redis`.
+
+UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
 """
 
 from __future__ import annotations
@@ -44,8 +46,8 @@ _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline],
 )
 """The signatures of databases and brokers.
 
-Each consists of the name of the counter, the direction of the first message, a pattern for that message, and the filter
-class.
+Each consists of the name of the skip counter, the direction of the first message, a pattern for that message, and the
+filter class.
 """
 
 
@@ -59,8 +61,7 @@ def detect_protocol(
         client_prefix: The bytes that the client sent before `data`.
 
     Returns:
-        The name of the counter under which HTTP faults report the connection, and the protocol's filter. The filter is
-        None if the connection is opaque.
+        The name of the skip counter, and the protocol's filter. The filter is None if the connection is opaque.
     """
     if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
         stats.end_to_end_tls += 1
@@ -74,7 +75,7 @@ def detect_protocol(
         stats.current_second.record_upgrade("http2")
         return "skipped_http2", Http2Filter(pipeline, stats)
     if direction == UPSTREAM or not client_prefix:
-        for counter, first_direction, signature, make_filter in _SIGNATURES:
+        for counter_name, first_direction, signature, make_filter in _SIGNATURES:
             if first_direction == direction and signature.match(data):
-                return counter, make_filter(pipeline)
+                return counter_name, make_filter(pipeline)
     return SKIPPED_NOT_HTTP, None

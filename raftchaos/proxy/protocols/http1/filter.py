@@ -1,11 +1,15 @@
 """The HTTP/1.1 filter, which lets toxics reply to requests and edit messages in transit.
 
-A *local reply* (Envoy's term) is a response that a fault sends instead of the server. Local replies keep their place
-among pipelined responses (RFC 9112, 9.3.2). An incomplete head is held back only while a toxic needs to see it.
-
 A *toxic* is the state and behavior of one fault on one connection. An *exchange* is a request with its response, and a
 *head* is the start line and headers of a message. UPSTREAM is the direction from the client to the server, and
 DOWNSTREAM the opposite. Methods do no I/O: they append commands, such as "send these bytes", to the list `out`.
+
+A *local reply* (Envoy's term) is a response that a fault sends in place of the server's. Responses to pipelined
+requests are sent in request order, including local replies (RFC 9112, 9.3.2). An incomplete head is held back only
+while a toxic needs to see it.
+
+If the connection uses another protocol, the inherited attribute `non_http_counter` is set. It names the counter in
+which faults report that they skipped the connection. `_filter` then holds that protocol's filter, if there is one.
 """
 
 from __future__ import annotations
@@ -52,20 +56,21 @@ class Http1Filter(Http1Tracker):
         super().__init__(stats, pipeline, notify_engine)
         self._response_toxics: list[Toxic] = []
         self._has_byte_toxic = False  # Whether a toxic acts on all bytes, regardless of protocol.
-        self._client_close_pending = False  # Whether the client closed its direction while requests were still paused.
+        # Whether the client's EOF arrived while request parsing was paused.
+        self._client_close_pending = False
         self.request_toxics: list[Toxic] = []
         """The active toxics that act on requests."""
         self.is_closing = False
-        """Whether the final local reply has been sent. Further data from the client is discarded."""
+        """Whether a local reply that ends the connection has been sent. Further client data is then discarded."""
         self.pending_server_close: CloseMode | None = None
-        """How the server closed the connection, if that close is deferred until the local replies have been sent."""
+        """The mode in which the server closed, while that close waits for local replies to be sent; otherwise None."""
         self.close_mode: CloseMode | None = None
-        """If set, the connection must be closed in this way, because of an edit or of data that cannot be parsed."""
+        """If set, the connection must be closed in this mode, for example after an edit or unparsable data."""
 
     # ---- Toxics
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
-        """Replace the active toxics, and release the data and local replies that removed toxics were delaying."""
+        """Replace the active toxics, and release any data and local replies that a removed toxic was delaying."""
         self.request_toxics = [toxic for toxic in toxics if toxic.acts_on_requests]
         self._response_toxics = [toxic for toxic in toxics if toxic.acts_on_responses]
         self._all_toxics = toxics
@@ -85,12 +90,13 @@ class Http1Filter(Http1Tracker):
         """Relay the incomplete heads that no toxic needs to see."""
         requests = self._requests
         if requests.awaits_upgrade:
-            # The server may need this data before it responds. Only WebSocket frames are held for a toxic.
-            upgrade = requests.current_exchange
+            # The buffer holds data that the client sent after an upgrade request. The server may need that data before
+            # it responds, so hold it back only if it consists of WebSocket frames and a toxic acts on frames.
+            upgrade_exchange = requests.current_exchange
             must_hold = (
                 any(toxic.acts_on_frames for toxic in self._all_toxics)
-                and upgrade is not None
-                and is_websocket_upgrade(upgrade)
+                and upgrade_exchange is not None
+                and is_websocket_upgrade(upgrade_exchange)
             )
         else:
             must_hold = requests.is_paused or (bool(self.request_toxics) and certainly_begins_request(requests.buffer))
@@ -109,9 +115,9 @@ class Http1Filter(Http1Tracker):
         if direction == DOWNSTREAM:
             buffer = self._responses.buffer
             exchange = self._exchanges[0] if self._exchanges else None
-        already_sent = self._flushed_bytes[direction]
+        sent_length = self._flushed_bytes[direction]
         self._flushed_bytes[direction] = len(buffer)
-        self._pipeline.emit(direction, exchange, buffer[already_sent:], now, out)
+        self._pipeline.emit(direction, exchange, buffer[sent_length:], now, out)
 
     # ---- Data from the client
 
@@ -139,8 +145,8 @@ class Http1Filter(Http1Tracker):
     def on_client_close(self, now: float, out: list[Command]) -> bool:
         """Handle the end of the client's stream, and return whether the EOF can be forwarded now.
 
-        If requests are paused behind a delayed local reply, the result is False. The filter then forwards the EOF
-        itself after it has processed those requests.
+        The result is False if request parsing is paused until a delayed local reply has been sent. The filter then
+        forwards the EOF itself after it has processed the buffered requests.
         """
         if self.pending_replies and self._requests.is_paused:
             self._client_close_pending = True
@@ -162,6 +168,7 @@ class Http1Filter(Http1Tracker):
                 original_head = exchange.head
                 self._intercept(exchange, now)
                 if exchange.head is not original_head and isinstance(exchange.head.fields, bytes):
+                    # A toxic has replaced the head. `fields` holds the raw bytes of the new one.
                     data = exchange.head.fields
                 if exchange.local_reply is None:
                     data = self._edit_head(UPSTREAM, exchange, data, now)
@@ -197,6 +204,7 @@ class Http1Filter(Http1Tracker):
         parsed_head = exchange.head if direction == UPSTREAM else (exchange.response or exchange.head)
         if not parsed_head.well_formed:
             for toxic in edits:
+                # A malformed head is not edited. Each fault counts the message as "unchanged".
                 toxic.on_unsupported_traffic("unchanged")
             return head
         if direction == UPSTREAM:
@@ -220,7 +228,10 @@ class Http1Filter(Http1Tracker):
     # ---- Local replies
 
     def send_due(self, now: float, out: list[Command]) -> None:
-        """Send the local replies that are due. Each waits for its whole request and for all earlier responses."""
+        """Send the local replies that are due.
+
+        A reply is not sent until its request has been fully received and all earlier responses have been sent.
+        """
         if self._filter is not None:
             self._filter.send_due(now, out)
             self.pending_replies = self._filter.delayed_count
@@ -267,7 +278,7 @@ class Http1Filter(Http1Tracker):
         return exchanges[0].local_reply_at
 
     def on_server_close(self, close_mode: CloseMode, now: float, out: list[Command]) -> bool:
-        """Handle the server's close, and return whether it is deferred until the pending replies have been sent."""
+        """Handle a close by the server. Return True if closing must wait until the pending replies have been sent."""
         self._server_closed_at = now
         self._flush_partial(DOWNSTREAM, now, out)
         if self._has_reply_pending():
@@ -336,6 +347,11 @@ class Http1Filter(Http1Tracker):
             self._finish_response(now, out, is_dequeued=True)
 
     def _finish_response(self, now: float, out: list[Command], *, is_dequeued: bool = False) -> None:
+        """Queue the completed exchange for recording, then send due local replies and resume request parsing.
+
+        Args:
+            is_dequeued: Whether the caller has already moved the exchange to `undelivered_exchanges`.
+        """
         if not is_dequeued:
             self.undelivered_exchanges.append(self._exchanges.popleft())
         if self.pending_replies:
@@ -344,7 +360,7 @@ class Http1Filter(Http1Tracker):
             self._resume_requests(now, out)
 
     def _resume_requests(self, now: float, out: list[Command]) -> None:
-        """Resume parsing the requests that were paused behind a declined upgrade or a delayed local reply."""
+        """Resume request parsing, which was paused for an upgrade that was declined or for a delayed local reply."""
         if self._exchanges or self.is_closing:
             return
         self._requests.is_paused = False
@@ -376,6 +392,7 @@ class Http1Filter(Http1Tracker):
                 self.close_mode = CloseMode.RESET
             self._drop_failed_filter()
             for toxic in self._all_toxics:
+                # A *call* is an HTTP/2 request with its response.
                 if toxic.acts_on_calls:
                     toxic.on_unsupported_traffic("skipped_not_http")
 
@@ -391,10 +408,11 @@ class Http1Filter(Http1Tracker):
             self._filter.set_toxics(self._all_toxics, now, out)
 
     def _leave_http(self, direction: int, data: bytes, already_sent: int, now: float, out: list[Command]) -> None:
-        """Stop parsing HTTP/1.1 while toxics are active, because `data` is not HTTP/1.1."""
+        """Stop parsing the connection as HTTP/1.1, because `data` is something else, and notify the toxics."""
         editors = [editor for exchange in self._exchanges for editor in exchange.editors or () if editor is not None]
         if self.pending_replies or any(editor.is_mid_body for editor in editors):
-            # A fault is replying to or editing a message, and without parsing it cannot finish doing so in order.
+            # A fault is partway through replying to or editing a message. Finishing that in the correct order requires
+            # parsing, so reset the connection instead.
             self.close_mode = CloseMode.RESET
             return
         self._flush_partial(UPSTREAM, now, out)
@@ -409,6 +427,7 @@ class Http1Filter(Http1Tracker):
         self._on_non_http_data(direction, data, now, out, already_sent)
 
     def _count_unparsed_requests(self, data: bytes) -> None:
+        """Report to each toxic how many requests it misses in `data`, estimated by counting request lines."""
         if not self._all_toxics:
             return
         count = len(REQUEST_LINES.findall(data))
@@ -427,12 +446,12 @@ class Http1Filter(Http1Tracker):
             self._count_if_affected(exchange)
 
     def _count_if_affected(self, exchange: Exchange) -> None:
-        """Count the request as affected if a fault acted on it, or on all bytes of the connection."""
+        """Count the request as affected if a fault acted on it, or if a fault acts on all bytes of the connection."""
         if exchange.is_affected or self._has_byte_toxic:
             self._stats.current_second.record_affected(exchange.head)
 
     def on_close(self) -> None:
-        """Record the unfinished exchanges of a closed connection, and release its references."""
+        """Record the unfinished exchanges of a closed connection, and drop the references to the engine and toxics."""
         for exchange in (*self.undelivered_exchanges, *self._exchanges):
             self._record_incomplete(exchange)
             self._count_if_affected(exchange)

@@ -1,11 +1,13 @@
 """HTTP/1.1 message framing: split both streams into messages, and pair responses with requests (RFC 9112).
 
 The readers yield *fragments*, which are consecutive bytes of one message. Every input byte appears in exactly one
-fragment, in order, except that an incomplete *head* (the start line and headers) stays in the reader's `buffer`. Once a
-stream turns out not to be HTTP, the rest of it is yielded as `RAW` fragments.
+fragment, in order. An incomplete *head* (the start line and headers) stays in the reader's `buffer` until it is
+complete. Once a stream turns out not to be HTTP, the rest of it is yielded as `RAW` fragments.
 
-An *exchange* is a request with its response. A *local reply* is a response that a fault sends instead of the server. A
-*toxic* is the state and behavior of one fault on one connection.
+An *exchange* is a request with its response. A *local reply* is a response that a fault sends in place of the server's.
+A *toxic* is the state and behavior of one fault on one connection. A message is *simple* if it has at most one
+Content-Length and no other header that affects framing, expectations or upgrades. Faults report the requests that they
+miss because parsing has stopped in *counters*, whose names give the reason.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ BODY: Final = "body"
 RAW: Final = "raw"
 _VERSION_PREFIX: Final = b"HTTP/1."
 UNPARSED_OTHER_COUNTER: Final = "unfollowed_other"
-"""The name under which faults count the requests that are not parsed because they follow non-HTTP data."""
+"""The name of the counter for requests that are not parsed because they follow non-HTTP data."""
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 
 
@@ -56,7 +58,7 @@ class ExchangeObserver:
         """Receive HTTP/1.1 response bytes. The first call for the final response includes its entire head."""
 
     def on_complete(self, status: int, seconds: float) -> None:
-        """Receive the status and duration. Status 0 means that the client got no full response, or gave up."""
+        """Receive the status and duration. Status 0 means that the client got no full response or stopped waiting."""
 
 
 class Exchange:
@@ -84,9 +86,10 @@ class Exchange:
         self.started_at: float
         """The time at which the request's head was complete."""
         self.sampled: bool | None
-        """Whether the request is in a fault's sample of clients, or None if no fault with a sample has seen it.
+        """Whether the request comes from a client that a fault has sampled, that is, chosen to affect.
 
-        The caller sets this attribute together with `started_at`.
+        The value is None if no fault that samples clients has seen the request. This attribute and `started_at` are not
+        initialized here; the code that receives the exchange from the reader sets both.
         """
         self.number = number
         """The position of the request on its connection, starting at 0."""
@@ -94,7 +97,7 @@ class Exchange:
         self.request_complete = False
         """Whether the entire request has been read."""
         self.local_reply: bytes | None = None
-        """The response that a fault sends instead of the server, which then never sees the request."""
+        """The response that a fault sends in place of the server's. If it is set, the request is not forwarded."""
         self.local_reply_at = 0.0
         """The earliest time at which to send the local reply, or 0 for immediately."""
         self.replying_toxic: object = None
@@ -111,7 +114,7 @@ class Exchange:
         """For each direction, the editor that applies the faults' changes to the message."""
         self.observer: ExchangeObserver | None = None
         self.trial_toxic: object = None
-        """The toxic that an automatic search for weak spots has chosen for this request on this proxy, or None."""
+        """The toxic applied to this request by exploration (the automatic search for harmful faults), or None."""
 
 
 class MessageFragment(NamedTuple):
@@ -145,8 +148,8 @@ class RequestReader:
     )
 
     def __init__(self) -> None:
-        # The last request, if its lines end in a bare LF. The server might see a different end of that request than the
-        # proxy did, which only a response can rule out.
+        # The previous exchange, if the lines of its request end in a bare LF. The server might disagree with the proxy
+        # about where that request ends. Only a response confirms that the server also considers it complete.
         self._unconfirmed: Exchange | None = None
         self._awaits_continue = False  # Whether the client waits for `100 Continue` before it sends the body.
         self._scanned_bytes = 0  # The length of the prefix of `buffer` that is known not to contain the end of a head.
@@ -164,11 +167,14 @@ class RequestReader:
         self.is_unparsable = False
         """Whether the stream has turned out not to be HTTP."""
         self.unparsable_counter = ""
-        """The name under which faults count the requests that are no longer parsed."""
+        """The name of the counter for the requests that follow a parse failure, or "" if there is none."""
 
     @property
     def awaits_upgrade(self) -> bool:
-        """Whether the reader is paused by an upgrade request, so that all following data is meant for the server."""
+        """Whether the reader is paused until the server answers an upgrade request.
+
+        In that case, the buffered data is meant for the server. This is not so if the request gets a local reply.
+        """
         return self.is_paused and self.current_exchange is not None and self.current_exchange.local_reply is None
 
     @property
@@ -193,6 +199,7 @@ class RequestReader:
         ):
             return None
         head = parse_simple_request(data)
+        # `head.fields` holds the raw bytes of the head, and `head.length` is the length of the body.
         if head is None or len(head.fields) + head.length != len(data) or (head.length and not allow_body):
             return None
         self.current_exchange = exchange = Exchange(self.request_count, head)
@@ -248,7 +255,7 @@ class RequestReader:
         start = position
         while position < len(data) and data[position] in b"\r\n":
             position += 1
-        if position > start:  # Empty lines between requests belong to neither request.
+        if position > start:  # Empty lines between requests are passed on without starting a new request.
             return MessageFragment(BODY, self.current_exchange, data[start:position], False), position
         # A PROXY protocol header can only precede the first request.
         if (
@@ -292,6 +299,7 @@ class RequestReader:
         return MessageFragment(HEAD, exchange, raw_head, exchange.request_complete), end
 
     def _finish(self, exchange: Exchange) -> None:
+        """Mark the request as complete. Pause if it asks the server for an upgrade or gets a delayed local reply."""
         self.body = None
         exchange.request_complete = True
         self.is_paused = exchange.head.upgrade if exchange.local_reply is None else exchange.local_reply_at > 0
@@ -315,7 +323,8 @@ class ResponseReader:
 
     def __init__(self, queue: deque[Exchange]) -> None:
         self.queue = queue
-        # Some servers send a terminating chunk after a chunked response that must not have a body, such as a 204.
+        # Whether a stray terminating chunk may follow. Some servers send one after a response that is marked as chunked
+        # but must not have a body, such as a 204.
         self._may_get_last_chunk = False
         self.buffer = b""
         """The bytes of an incomplete head."""
@@ -325,7 +334,7 @@ class ResponseReader:
         self.has_switched_protocols = False
         """Whether the connection has switched to another protocol."""
         self.unparsable_counter = ""
-        """The name under which faults count the requests that are no longer parsed."""
+        """The name of the counter for the requests that follow a parse failure, or "" if there is none."""
 
     @property
     def is_idle(self) -> bool:
@@ -356,7 +365,7 @@ class ResponseReader:
         if self.buffer or not self.queue or self.is_unparsable or self.has_switched_protocols:
             return False
         oldest_exchange = self.queue[0]
-        # Content-Length does not frame these responses.
+        # In responses to these methods, Content-Length does not give the length of a body that follows.
         if oldest_exchange.head.method in ("HEAD", "CONNECT"):
             return False
         status = match_complete_response(data)
@@ -428,7 +437,7 @@ class ResponseReader:
         return self._start_response(parse_response(raw_head), raw_head), head_end.end()
 
     def _start_response(self, head: ResponseHead, raw_head: bytes) -> MessageFragment:
-        """Apply a complete head to the oldest exchange, and return its fragment."""
+        """Record a parsed response head in the oldest exchange, and return the fragment that contains the head."""
         exchange = self.queue[0]
         method = exchange.head.method
         if head.status == 101 or (method == "CONNECT" and 200 <= head.status < 300):

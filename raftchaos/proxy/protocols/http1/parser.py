@@ -4,11 +4,11 @@ The *head* of a message is its start line and header section. Only the fields th
 parsed eagerly; the others are parsed when a fault needs them.
 
 The parser rejects any head whose framing two implementations could interpret differently, as in request smuggling (RFC
-9112, 11.2). The proxy then relays the connection unchanged, because the proxy and the server might disagree about where
-a request ends.
+9112, 11.2). After such a head, the proxy and the server might disagree about where a request ends. The proxy therefore
+stops parsing and relays the rest of the connection unchanged.
 
-A message is *simple* if it has at most one Content-Length and no other field that affects framing, expectations or
-upgrades. Nearly all messages are simple, and one regular expression recognizes them.
+A message is *simple* if it has at most one Content-Length and no other field that affects framing, `Expect` handling or
+upgrades. Nearly all messages are simple, and a single regular expression match recognizes each of them.
 
 The `Body` classes find the end of a message body (RFC 9112, 6 and 7.1).
 """
@@ -29,13 +29,14 @@ _TOKEN: Final = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,32}"
 _METHOD: Final = re.compile(_TOKEN)
 _REQUEST_LINE: Final = re.compile(rb"(%s) ++([^\0\r\n]*[^\0\r\n ]) ++HTTP/(1\.[01]) *\r?\n" % _TOKEN)
 REQUEST_LINES: Final = re.compile(rb"^[A-Z]+ [^\r\n]+ HTTP/1\.[01]\r?$", re.M)
+"""Finds the request lines in data that is no longer parsed, so that the requests can still be counted."""
 _STATUS_LINE: Final = re.compile(rb"HTTP/(1\.[01]) +([1-9][0-9][0-9])(?: [^\r\n]*)?\r?\n")
 _PROXY_V1_HEADER: Final = re.compile(rb"PROXY (?:UNKNOWN|TCP[46] )[^\r\n]{0,90}\r\n")
 _PROXY_V2_SIGNATURE: Final = b"\0\r\nQUIT\n"
-"""The signature of version 2 of the PROXY protocol, without the two CRLFs that begin it."""
+"""The signature of version 2 of the PROXY protocol, without its two leading CRLFs, which the caller skips."""
 _PROXY_V2_LENGTH_START: Final = 10
 _PROXY_V2_LENGTH_END: Final = 12
-"""The position of the length field, relative to the start of `_PROXY_V2_SIGNATURE`."""
+"""The start and end offsets of the header's length field, relative to the start of `_PROXY_V2_SIGNATURE`."""
 _OBSOLETE_FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 
 # The first pattern matches anything that some parser might take for Content-Length or Transfer-Encoding. The next two
@@ -51,9 +52,10 @@ _IDENTITY_CODING: Final = re.compile(rb"\ntransfer-encoding: *identity *(?=\r?\n
 _CONNECTION: Final = re.compile(rb"\nconnection:([^\r\n]*)", re.I)
 _EXPECT_CONTINUE: Final = re.compile(rb"\nexpect:[ \t]*100-continue", re.I)
 
-# Ordinary fields are unfolded lines that do not affect framing, expectations or upgrades. Each line is matched
-# possessively, so that a failed match costs no more than a successful one. The outer loop avoids `*+`, because Python
-# 3.11 loses its position in a possessive group.
+# Ordinary fields are single lines that do not affect framing, `Expect` handling or upgrades. The lookahead excludes
+# names that start like Content-Length, Transfer-Encoding, Expect or Upgrade. Each line is matched possessively (without
+# backtracking), so that a failed match costs no more than a successful one. The outer group uses `*` rather than `*+`,
+# because Python 3.11 can resume at the wrong position after a possessively repeated group.
 _ORDINARY_FIELDS: Final = rb"(?:(?![CETUcetu](?i:ontent.?l|rans|xpect|pgrade:))[A-Za-z][ -~]*+\r\n)*"
 # A simple message has only ordinary fields and at most one Content-Length.
 _SIMPLE_HEADER_SECTION: Final = (
@@ -85,7 +87,10 @@ class HttpParseError(ValueError):
     """The bytes cannot be parsed as HTTP/1.1."""
 
     counter = ""
-    """The name under which faults count later requests on the connection, which are no longer parsed."""
+    """The name of the counter in which faults report the requests that they miss after this error.
+
+    The proxy stops parsing the connection after an error. The prefix "unfollowed" in the names means "not parsed".
+    """
 
 
 class AmbiguousLengthError(HttpParseError):
@@ -107,18 +112,19 @@ class HeadTooLongError(HttpParseError):
 
 
 class RequestHead(NamedTuple):
-    """The parts of a request that are needed to find its end, respond to it and match it."""
+    """The parts of a request that are needed to find its end, to respond to it, and to decide which faults apply."""
 
     method: str
     target: bytes
     version: str
     fields: bytes | HeaderFields
-    """The raw head, or its parsed header fields."""
+    """The raw bytes of the whole head or, for an HTTP/2 request, the parsed header fields."""
     upgrade: bool
     """Whether the request asks to switch protocols, with Upgrade or CONNECT. The server may still decline."""
     expect_continue: bool
     chunked: bool
     length: int
+    """The Content-Length, or 0 if there is none."""
     well_formed: bool = True
     """Whether all lines end in CRLF. If not, the server might disagree about where the head ends."""
 
@@ -139,6 +145,7 @@ class ResponseHead(NamedTuple):
 
     status: int
     fields: bytes | HeaderFields
+    """The raw bytes of the whole head, or the parsed header fields."""
     chunked: bool
     length: int | None
     """The Content-Length. Without one, a body that is not chunked lasts until the connection closes."""
@@ -186,8 +193,8 @@ def _parse_framing(head: bytes, lower_head: bytes) -> tuple[bool, int | None]:
         start = lower_head.find(b"length")
         if start < 0:
             return False, None
-        # Nearly all heads contain "length" only once, in a canonical field, and need no regular expression. The
-        # offsets are the lengths of "\ncontent-" (9), "length" (6) and "length: " (8).
+        # Fast path: in nearly all heads, "length" occurs only once, in a plain `Content-Length: N` line, so no regular
+        # expression is needed. The offsets are the lengths of "\ncontent-" (9), "length" (6) and "length: " (8).
         if lower_head.startswith(b"\ncontent-length: ", start - 9) and lower_head.find(b"length", start + 6) < 0:
             end = lower_head.find(b"\r\n", start)
             value = lower_head[start + 8 : end]
@@ -266,15 +273,16 @@ def _parse_request(head: bytes) -> RequestHead:
 def _parse_response(head: bytes) -> ResponseHead:
     simple_match = _match_simple_response(head)
     if simple_match is not None:
-        status, size = simple_match.groups()
-        return ResponseHead(int(status), head, False, int(size) if size else None, True)
+        status, content_length = simple_match.groups()
+        return ResponseHead(int(status), head, False, int(content_length) if content_length else None, True)
     match = _STATUS_LINE.match(head)
     if match is None:
         raise HttpParseError("invalid status line")
     well_formed = _has_crlf_line_endings(head)
     lower_head = head.lower()
     if b"identity" in lower_head:
-        lower_head = _IDENTITY_CODING.sub(b"", lower_head)  # Old servers send this to mean no coding.
+        # Old servers send `Transfer-Encoding: identity` to mean that there is no transfer coding.
+        lower_head = _IDENTITY_CODING.sub(b"", lower_head)
     chunked, length = _parse_framing(lower_head, lower_head)
     if chunked and (length is not None or match[1] == b"1.0"):
         # Transfer-Encoding overrides Content-Length (RFC 9112, 6.3).
@@ -306,9 +314,10 @@ def parse_response(head: bytes) -> ResponseHead:
 
 
 def skip_proxy_protocol_header(data: bytes, position: int) -> int:
-    """Return the offset after the header of HAProxy's PROXY protocol, by which a load balancer identifies its client.
+    """Return the offset after a PROXY protocol header that starts at `position`.
 
-    The result is `position` if no such header starts there, and exceeds `len(data)` if the header is incomplete.
+    A load balancer such as HAProxy sends this header to pass on the address of its client. The result is `position` if
+    no such header starts there, and exceeds `len(data)` if the header is incomplete.
     """
     if match := _PROXY_V1_HEADER.match(data, position):
         return match.end()
@@ -329,10 +338,10 @@ def may_begin_request(prefix: bytes) -> bool:
 
 
 def certainly_begins_request(prefix: bytes) -> bool:
-    """Return whether the bytes are clearly the start of a request, so that more will follow.
+    """Return whether the bytes are clearly the start of a request, so that it is safe to wait for the rest.
 
-    Other bytes must not be held back: they may be a complete message of another protocol, whose client is waiting for a
-    response.
+    If the result is False, the caller must not hold the bytes back. They might be a complete message of another
+    protocol, whose client is waiting for a response.
     """
     method, space, rest = prefix.partition(b" ")
     if space:

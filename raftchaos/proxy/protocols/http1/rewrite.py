@@ -1,8 +1,8 @@
 """Editing of HTTP/1.1 messages in transit.
 
-An *edit* is the set of changes that one fault makes to one message. It sees the *head* (the start line and headers) as
-a list of lines, and the body as content without the transfer coding. Once editing has begun, it continues to the end of
-the message, because the recipient expects the framing that the edited head announces.
+An *edit* is the set of changes that one fault makes to one message. An edit receives the *head* (the start line and
+headers) as a list of lines, and the body as *content*: the bytes without any chunk framing. Once editing has begun, it
+continues to the end of the message, because the recipient expects the framing that the edited head announces.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.protocols.http1.parser import Body, ChunkedBody
 
 FAULT_NAME_HEADER = b"Raftchaos-Fault"
-"""The header field that names the injected fault, if the parameter `nameFault` is set."""
+"""The response header that names the injected fault. It is added if the fault's parameter `nameFault` is set."""
 _LAST_CHUNK = b"0\r\n\r\n"
 
 
@@ -70,7 +70,7 @@ class MutableHead:
         return int(lengths[0].partition(b",")[0])
 
     def set_length(self, length: int) -> None:
-        """Frame the body by a Content-Length of `length` bytes instead of by chunks."""
+        """Set Content-Length to `length`, and remove the headers that belong to a chunked body."""
         self.remove(b"Transfer-Encoding")
         self.remove(b"Trailer")
         self.set(b"Content-Length", b"%d" % length)
@@ -88,7 +88,7 @@ class Edit:
 
     def __init__(self) -> None:
         self.close_mode: CloseMode | None = None
-        """Set by `body_prefix` or `edit_body` to truncate the message and close the connection in this way."""
+        """`body_prefix` or `edit_body` may set this to truncate the message and close the connection in this mode."""
 
     def edit_head(self, head: MutableHead) -> None:
         """Change the head in place."""
@@ -115,21 +115,23 @@ class MessageEditor:
 
         Args:
             edits: The edits to apply, in order.
-            body: The parser for the received body, or None if there is no body. Only the editor may use it afterward.
+            body: The parser for the received body, or None if there is no body. The editor takes ownership of the
+                parser, so the caller must not use it again.
         """
         self._edits = edits
         self._input_body = body if any(edit.reads_body for edit in self._edits) else None
+        # The parser of a chunked body appends the (start, end) offsets of the content to this list.
         self._data_spans: list[tuple[int, int]] = []
         if isinstance(self._input_body, ChunkedBody):
             self._input_body.data_spans = self._data_spans
         self._head = MutableHead(b"\r\n\r\n")
         self._truncated = False
         self.close_mode: CloseMode | None = None
-        """If set, the connection must be closed in this way after the output so far."""
+        """If set, the connection must be closed in this mode once the bytes returned so far have been sent."""
 
     @property
     def is_mid_body(self) -> bool:
-        """Whether the body is being reframed and has not ended yet."""
+        """Whether the editor is processing a body that has not ended yet."""
         return self._input_body is not None and not self._input_body.done
 
     def start(self, raw_head: bytes) -> bytes:
@@ -146,7 +148,8 @@ class MessageEditor:
 
     def feed(self, data: bytes, is_last: bool) -> bytes:
         """Consume raw bytes of the body, and return the bytes to send. `is_last` marks the end of the body."""
-        if self._input_body is None or self._input_body.done:  # Empty lines may follow a request.
+        # Pass the data unchanged if no edit reads the body, or if the body has ended (empty lines may follow it).
+        if self._input_body is None or self._input_body.done:
             return data
         if self._truncated:
             return b""

@@ -10,13 +10,13 @@ _MAX_SEPARATOR_BYTES: Final = 4
 
 
 class EventCountdown:
-    """Finds the end of the first `count` events in a stream that arrives incrementally."""
+    """Finds where the first `count` events end in a stream that arrives in pieces."""
 
     __slots__ = ("_remaining", "_tail")
 
     def __init__(self, count: int) -> None:
         self._remaining = count
-        self._tail = b""  # The end of the previous data, where a separator may have begun.
+        self._tail = b""  # The last bytes of the previous piece, in which a separator may have begun.
 
     @property
     def done(self) -> bool:

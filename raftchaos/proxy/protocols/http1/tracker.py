@@ -5,10 +5,11 @@ in the middle of a connection. Every connection starts as HTTP/1.1. If it turns 
 passes its data to that protocol's filter (see `raftchaos.proxy.protocols.detect`).
 
 An *exchange* is a request with its response. A *toxic* is the state and behavior of one fault on one connection. A
-*local reply* is a response that a fault sends instead of the server. A connection is *opaque* if its bytes are not
-parsed. Faults count the traffic that they cannot affect in named *counters*, such as `skipped_redis`. The *engine* is
-the connection's state machine, which owns this tracker. UPSTREAM is the direction from the client to the server, and
-DOWNSTREAM the opposite.
+*local reply* is a response that a fault sends in place of the server's. The *engine* is the connection's state machine,
+which owns this tracker. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
+
+A connection is *opaque* if its bytes are not parsed. The *opaque timer* then estimates response times from the traffic
+alone. Faults count the traffic that they cannot affect in named *counters*, such as `skipped_redis`.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ from raftchaos.proxy.tls.sni import parse_server_name
 _UNLIMITED_BYTES = 1 << 62
 
 _HALF_CLOSE_SECONDS: Final = 0.02
-"""A client that half-closes the connection this soon after a request is still waiting for the response."""
+"""A client that half-closes within this time after a request is assumed to be waiting for the response."""
 
 
 class Http1Tracker:
@@ -86,7 +87,7 @@ class Http1Tracker:
         self._flushed_bytes = [0, 0]  # For each direction, how much of the reader's buffer was already relayed.
         self._filter: ProtocolFilter | None = None  # Set once the connection uses another protocol.
         self._last_upload_poll = 0.0  # The time of the last poll at which the oldest request was still incomplete.
-        # This is set only after the client has half-closed.
+        # A snapshot of the response's progress at the last poll. It is taken only after the client has half-closed.
         self._progress_at_last_poll: tuple[object, ...] = ()
         self._all_toxics: Sequence[Toxic] = ()
         self._protocol_notes: tuple[tuple[str, str], ...] = ()  # The arguments of all `add_protocol_note` calls.
@@ -96,20 +97,26 @@ class Http1Tracker:
         self.host: str | None = None
         """The server name in the client's TLS handshake (SNI). It is empty if there is none, and None until known."""
         self.non_http_counter = ""
-        """The name of the counter for the connection's protocol. It is empty while that protocol is HTTP/1.1."""
+        """The name of the counter in which HTTP faults report this connection as skipped, such as `skipped_redis`.
+
+        It is empty while the connection uses HTTP/1.1, so it also serves as the flag for "not HTTP/1.1".
+        """
         self.unparsed_counter = ""
         """The name of the counter for requests that are not parsed because they follow an ambiguous message."""
         self.undelivered_exchanges: deque[Exchange] = deque()
         """The exchanges whose response has been read completely but may still be queued for the client."""
         self.client_closed_at = 0.0
-        """The time at which the client closed the connection, or 0 if it is still open or the server closed first."""
+        """The time at which the client closed. It is 0 if the client has not closed, or if the server closed first."""
         self.pending_replies = 0
         """The number of local replies, or of frames delayed by the protocol filter, that have not been sent yet."""
         self.sampled: bool | None = None
-        """Whether the connection is in an active fault's sample of clients, or None if no fault samples connections."""
+        """Whether this connection's client is among those that an active fault has sampled (chosen to affect).
+
+        The value is None if no active fault samples connections.
+        """
 
     def track(self, direction: int, data: bytes, now: float) -> bool:
-        """Parse data that is relayed unchanged. The result is always True."""
+        """Parse data that is relayed unchanged. Always return True, so that the call can be part of a condition."""
         if self.host is None and direction == UPSTREAM:
             self.read_server_name(data)
         if self.non_http_counter:
@@ -139,9 +146,10 @@ class Http1Tracker:
         return True
 
     def add_protocol_note(self, protocol: str, counter: str) -> None:
-        """Make all current and future faults of `protocol` count this connection under `counter`.
+        """Make all current and future faults of `protocol` increment `counter` for this connection.
 
-        The counter's name says how the connection's TLS was handled, or why the connection cannot be parsed.
+        Such a pair of protocol and counter is a *protocol note*. The counter's name says how the connection's TLS was
+        handled, or why the connection cannot be parsed.
         """
         self._protocol_notes += ((protocol, counter),)
         for toxic in self._all_toxics:
@@ -155,7 +163,8 @@ class Http1Tracker:
                 toxic.on_unsupported_traffic(counter)
 
     def exclude_from_stats(self) -> None:
-        """Leave this connection out of all statistics, because it is a health probe of the kubelet."""
+        """Leave this connection out of all statistics. This is used for health probes from the Kubernetes kubelet."""
+        # Record into a throwaway object that is never reported.
         self._stats = ProxyCounters()
         if isinstance(self._filter, Http2Filter):
             self._filter.stats = self._stats
@@ -166,7 +175,8 @@ class Http1Tracker:
         exchange.sampled = self.sampled
         self._exchanges.append(exchange)
         if len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS:
-            self._notify_engine()  # The engine then pauses the client at the next event.
+            # The engine then stops reading from the client when it handles its next event.
+            self._notify_engine()
 
     def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:
         """Record the outcome of a finished exchange. Status 0 means that no complete response was sent."""
@@ -179,11 +189,11 @@ class Http1Tracker:
             counts.record_sample_membership(exchange.sampled, status, seconds)
 
     def _notify_observer(self, exchange: Exchange, observer: ExchangeObserver, status: int, seconds: float) -> bool:
-        """Report the outcome to the exchange's observer, and return whether to omit it from the statistics."""
+        """Report the outcome to the exchange's observer. Return True if the statistics should omit the exchange."""
         if self.client_closed_at - exchange.started_at >= _HALF_CLOSE_SECONDS and not (
             exchange.response and is_event_stream(exchange.response)
         ):
-            # A response that arrives after the client has timed out is a failure.
+            # The client stopped waiting before the response was complete, so report a failure (status 0).
             observer.on_complete(0, self.client_closed_at - exchange.started_at)
         else:
             observer.on_complete(status, seconds or max(0.0, self._server_closed_at - exchange.started_at))
@@ -216,7 +226,10 @@ class Http1Tracker:
         self._notify_engine()
 
     def skippable_bytes(self, direction: int) -> int:
-        """Return how many bytes may bypass the tracker. A body's last byte is excluded, as it ends the message."""
+        """Return how many bytes may be relayed without being passed to the tracker.
+
+        The last byte of a body is excluded, because the tracker must see it to detect the end of the message.
+        """
         if self.non_http_counter:
             return self._filter.skippable_bytes(direction) if self._filter is not None else _UNLIMITED_BYTES
         body = (self._requests if direction == UPSTREAM else self._responses).body
@@ -241,11 +254,11 @@ class Http1Tracker:
         return self._requests.request_count
 
     def skip_exchanges(self, count: int) -> None:
-        """Account for `count` exchanges that were relayed and counted without this tracker."""
+        """Advance the request count by `count` exchanges that were relayed and recorded without this tracker."""
         self._requests.request_count += count
 
     def is_idle(self) -> bool:
-        """Return whether the connection appears to be HTTP/1.1 and has no message in progress."""
+        """Return whether the connection appears to be HTTP/1.1, has no message in progress, and `sampled` is None."""
         return (
             not (self._exchanges or self.undelivered_exchanges or self.non_http_counter or self._abandoned)
             and self.sampled is None
@@ -254,7 +267,7 @@ class Http1Tracker:
         )
 
     def is_opaque(self) -> bool:
-        """Return whether the connection is no longer parsed, apart from timing its exchanges."""
+        """Return whether the connection is opaque and needs no further inspection other than by the opaque timer."""
         timer = self._pipeline.opaque_timer
         return (
             bool(self.non_http_counter)
@@ -291,7 +304,8 @@ class Http1Tracker:
     def just_sent_request(self, now: float) -> bool:
         """Return whether the client has just completed a request.
 
-        A client that half-closes at this point still expects the response. A client that gives up closes later.
+        A client that half-closes right after a request still expects the response. By contrast, a client that has timed
+        out closes some time later.
         """
         exchanges = self._exchanges
         return (
@@ -301,13 +315,13 @@ class Http1Tracker:
     def poll(self, now: float, *, client_closed: bool) -> float:
         """Return how many seconds the oldest request has been waiting for a response, or 0. Call this once per second.
 
-        The wait is measured from the last poll at which the request was incomplete, because a long upload does not mean
-        that the server hangs.
+        Upload time is not counted, because a long upload does not mean that the server hangs. The wait is therefore
+        measured from the last poll at which the request was still incomplete.
 
         Args:
-            client_closed: Whether the client has half-closed, other than right after a request (see
-                `just_sent_request`). The client may still be reading, so its requests count as failed only if nothing
-                changes before the next poll.
+            client_closed: Whether the client has half-closed. Pass False if it did so right after a request (see
+                `just_sent_request`). A half-closed client may still be reading, so its requests count as failed only if
+                the response makes no progress between two polls.
         """
         timer = self._pipeline.opaque_timer
         if (
@@ -315,7 +329,8 @@ class Http1Tracker:
             and not self.non_http_counter
             and (self._requests.request_count or not self._stats.current_second.service_speaks_first)
         ):
-            # On earlier connections the server sent data before the client, but it now serves HTTP.
+            # The timer was started only because the server sent a greeting before any request on earlier connections.
+            # The server has since turned out to speak HTTP, so the timer is no longer needed.
             self._stats.current_second.service_speaks_first = False
             timer = self._pipeline.opaque_timer = None
         if timer is not None:
@@ -349,7 +364,7 @@ class Http1Tracker:
         return now - waiting_since
 
     def _record_incomplete(self, exchange: Exchange) -> None:
-        """Record an unfinished exchange as failed. An event stream that the client closed has ended normally."""
+        """Record an unfinished exchange as failed. The exception is an event stream that the client closed."""
         if self.client_closed_at and exchange.response is not None and is_event_stream(exchange.response):
             self._record_outcome(exchange, exchange.status, self.client_closed_at - exchange.started_at)
         else:
@@ -366,7 +381,7 @@ class Http1Tracker:
     # ---- Other protocols
 
     def _observe_non_http(self, direction: int, data: bytes, now: float) -> None:
-        """Pass data that is relayed unchanged to the protocol filter or, if there is none, to the exchange timer."""
+        """Pass data that is relayed unchanged to the protocol filter or, if there is none, to the opaque timer."""
         if not data:
             return
         if self._filter is not None:
@@ -378,7 +393,7 @@ class Http1Tracker:
             self._pipeline.opaque_timer.on_client_data(data, now)
 
     def _drop_failed_filter(self) -> None:
-        """Remove the protocol filter if it can no longer parse the connection, which then becomes opaque."""
+        """Remove the protocol filter if it has failed to parse the data. The connection then becomes opaque."""
         if self._filter is not None and self._filter.is_unparsable:
             if isinstance(self._filter, RequestResponseFilter):
                 self.add_protocol_note(self._filter.protocol, self._filter.unparsable_counter)

@@ -1,8 +1,8 @@
 """A bridge from HTTP/1.1 to an upstream server that speaks only HTTP/2 (RFC 9113, 8).
 
-The bridge sits between the upstream socket and the *endpoint*, the asyncio protocol that would otherwise own that
-socket. The endpoint and the rest of the proxy see an HTTP/1.1 connection. HTTP/1.1 clients can therefore reach the
-server, and all HTTP faults apply.
+The bridge sits between the upstream socket and the *endpoint*. The endpoint is the proxy's `asyncio.Protocol` object
+that would otherwise use that socket directly. The endpoint and the rest of the proxy see an HTTP/1.1 connection.
+HTTP/1.1 clients can therefore reach the server, and all HTTP faults apply.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _SETTINGS_INITIAL_WINDOW_SIZE = 4
 _DEFAULT_WINDOW_BYTES: Final = 65_535
 _RECEIVE_WINDOW_BYTES: Final = 1024 * 1024
 _MAX_BUFFERED_BYTES: Final = 2 * limits.MAX_DELAYED_BYTES
-"""The limit on data that is buffered for the client and the server together.
+"""The limit on the total size of the data buffered for the client and for the server.
 
 Without this limit, a server could exhaust the proxy's memory. It could send pings and never read the acknowledgments,
-or send many one-byte references that each decode to a long header field.
+or send many one-byte HPACK table references that each decode to a long header field.
 """
 
 
@@ -44,13 +44,16 @@ class Http2Bridge(asyncio.Protocol):
     def __init__(self, endpoint: asyncio.Protocol, transport: asyncio.Transport) -> None:
         self._endpoint = endpoint
         self._transport = transport
+        # In h11's terms, the bridge is the server: `our_state` describes the response, and `their_state` the request.
         self._http1 = h11.Connection(h11.SERVER)
         self._frame_reader = http2_codec.FrameReader()
         self._header_decoder = http2_codec.HeaderBlockDecoder()
+        # The ID of the current stream. Each request adds 2, so the first ID is 1.
         self._stream_id = -1
         self._initial_window = _DEFAULT_WINDOW_BYTES
-        self._send_windows = {0: _DEFAULT_WINDOW_BYTES}  # By stream ID, where 0 is the connection.
-        self._unsent_body = b""  # Request content that waits for flow-control credit.
+        # The flow-control windows for sending, by stream ID. ID 0 is the window of the whole connection.
+        self._send_windows = {0: _DEFAULT_WINDOW_BYTES}
+        self._unsent_body = b""  # The part of the request body that does not fit into the windows yet.
         self._goaway_received = False
         self._socket_full = False
         self._endpoint_paused = False
@@ -93,7 +96,7 @@ class Http2Bridge(asyncio.Protocol):
             self._send_request()
 
     def _send_request(self) -> None:
-        """Send as much of the current request as flow control allows, and pause the endpoint if data is left."""
+        """Send as much of the current request as flow control allows. Pause the endpoint while no more can be sent."""
         must_pause = True
         try:
             while not self._transport.is_closing() and self._flush_body():
@@ -129,12 +132,13 @@ class Http2Bridge(asyncio.Protocol):
         elif isinstance(event, h11.Data):
             self._unsent_body = bytes(event.data)
         else:
+            # The event is the end of the request.
             if self._send_windows.pop(self._stream_id, None) is not None:
                 self._transport.write(http2_codec.data_frame(self._stream_id, b"", end=True))
             self._start_next_cycle()
 
     def _flush_body(self) -> bool:
-        """Send as much buffered content as the windows allow, and return whether none is left."""
+        """Send as much of the buffered body as the windows allow, and return whether all of it has been sent."""
         if self._stream_id not in self._send_windows:  # The stream is closed for sending.
             self._unsent_body = b""
         elif part := self._unsent_body[: max(0, min(self._send_windows.values()))]:
@@ -158,7 +162,7 @@ class Http2Bridge(asyncio.Protocol):
                 output += self._handle_frame(frame)
                 if len(output) + self._transport.get_write_buffer_size() > _MAX_BUFFERED_BYTES:
                     raise Http2ParseError("the service's response is too large after decoding")
-        # Http2ParseError is a ValueError.
+        # ValueError also covers its subclass Http2ParseError.
         except (ValueError, KeyError, struct.error, h11.ProtocolError):
             has_failed = True
         if output:
@@ -176,8 +180,8 @@ class Http2Bridge(asyncio.Protocol):
         """Process a frame from the server, and return the HTTP/1.1 bytes that it produces for the client."""
         fields = self._header_decoder.decode(frame.payload) if frame.kind == http2_codec.HEADERS else []
         if frame.window_bytes:
-            # Flow-control credit is returned at once. Backpressure still works, because the socket is not read while
-            # the client is too slow.
+            # Return flow-control credit to the server at once. A slow client still slows the server down, because the
+            # proxy stops reading from the socket until the client catches up.
             stream_ids = [0] if frame.flags & http2_codec.END_STREAM else [0, frame.stream_id]
             self._transport.write(
                 b"".join(http2_codec.window_update_frame(stream_id, frame.window_bytes) for stream_id in stream_ids)
@@ -196,7 +200,7 @@ class Http2Bridge(asyncio.Protocol):
 
     def _translate_response(self, frame: Frame, fields: HeaderList) -> bytes:
         events: list[h11.Event] = [h11.Data(frame.payload)] if frame.kind == http2_codec.DATA and frame.payload else []
-        # A header block in any other state holds trailers, which are dropped.
+        # Header blocks that arrive after the response has started are trailers, and are dropped.
         if frame.kind == http2_codec.HEADERS and self._http1.our_state is h11.SEND_RESPONSE:
             status = int(dict(fields)[b":status"])
             response_class = h11.Response if status >= 200 else h11.InformationalResponse
