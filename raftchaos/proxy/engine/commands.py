@@ -25,7 +25,7 @@ class Send(NamedTuple):
 
 
 class Shutdown(NamedTuple):
-    """Half-close the destination of `direction` after the data that was already sent."""
+    """Half-close the destination of `direction` once the data of earlier `Send` commands has been written."""
 
     direction: int
 
@@ -43,13 +43,16 @@ class Resume(NamedTuple):
 
 
 class Wake(NamedTuple):
-    """Call `Engine.on_wake` at the time `at` (CLOCK_BOOTTIME seconds). If several are pending, use the earliest."""
+    """Call `Engine.on_wake` at the time `at` (CLOCK_BOOTTIME seconds).
+
+    If several `Wake` commands are pending, only the earliest time counts.
+    """
 
     at: float
 
 
 class Close(NamedTuple):
-    """Close both sockets after the data that was already sent."""
+    """Close both sockets once the data of earlier `Send` commands has been written."""
 
 
 class Reset(NamedTuple):

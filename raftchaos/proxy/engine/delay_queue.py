@@ -31,7 +31,7 @@ class DelayQueue:
         self.chunks: deque[tuple[float, bytes, Exchange | None]] = deque()
         """The queued chunks, oldest first. Each is a tuple of its due time, its bytes and its HTTP exchange.
 
-        An *exchange* is a request with its response. It is None for data of other protocols.
+        An *exchange* is a request with its response. For data of other protocols, the exchange is None.
         """
         self._last_due_at = 0.0
         self.queued_bytes = 0
@@ -72,8 +72,8 @@ class DelayQueue:
     def is_full(self, limit: int) -> bool:
         """Return whether the proxy should stop reading from the sender.
 
-        The queue is full if it holds more than `limit` bytes. While the memory budget of the process is exhausted, the
-        smaller limit `limits.PROXY_BUFFER_BYTES` applies as well.
+        The queue is full if it holds more than `limit` bytes. While all queues together exceed the memory limit of the
+        process, the queue is also full if it holds more than `limits.PROXY_BUFFER_BYTES`.
         """
         if self.queued_bytes <= min(limit, limits.PROXY_BUFFER_BYTES):
             return False

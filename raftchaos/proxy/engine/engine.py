@@ -1,21 +1,24 @@
 """The sans-I/O state machine of one proxied connection: it receives events and returns commands.
 
-The engine combines three parts. The *toxic chain* knows which faults apply to the connection. The *HTTP filter* parses
+A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
+sent. UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. An *exchange* is a request
+with its response.
+
+The engine combines three parts. The *toxic chain* tracks which faults apply to the connection. The *HTTP filter* parses
 messages and calls the toxics that act on them, or delegates to the filter of another protocol. The *pipeline* delays
 the resulting bytes and handles half-closes and backpressure.
 
-While no fault is active, the engine is *passive*: the caller forwards bytes unchanged and only passes them to `track`
-for parsing. A fault that is injected in the middle of a keep-alive connection then still knows where the next request
-starts and which responses are outstanding. While the engine is not passive, all data goes through `on_data`.
+While no fault is active, the engine is *passive*: the caller forwards the bytes itself, and also passes them to `track`
+for parsing. If a fault is later injected in the middle of a keep-alive connection, the engine therefore knows where the
+next request starts and which responses are outstanding. While the engine is not passive, all data goes through
+`on_data`.
 
-UPSTREAM is the direction from the client to the service, and DOWNSTREAM the opposite. A connection is *opaque* if its
-protocol is not parsed. An *exchange* is a request with its response.
+The *fast path* is code in the caller that relays simple traffic without the engine, and reports to the engine
+afterward. A connection is *opaque* if its protocol is not parsed; the *opaque timer* estimates the response times of
+such a connection. A *real client* is any client other than the Kubernetes kubelet, whose health probes can be exempt
+from faults.
 
 All times are CLOCK_BOOTTIME seconds. Private methods append their commands to the list `out`.
-
-A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
-sent. The *fast path* is code in the caller that relays simple traffic without the engine, and reports to the engine
-afterward. A *real client* is any client other than the kubelet, whose health probes can be exempt from faults.
 """
 
 from __future__ import annotations
@@ -55,7 +58,9 @@ class Engine:
         self._pipeline = Pipeline(budget)
         self._http_filter = Http1Filter(stats, self._pipeline, self._update_passive)
         self._chain = ToxicChain(self._http_filter)
-        self._client_gave_up = False  # The client half-closed, and not directly after a request.
+        # Whether the client has half-closed and expects no response. A client that half-closes directly after a
+        # request still expects one.
+        self._client_gave_up = False
         self._linger_until = NEVER  # When closing, wait until this time for the client to close first.
         self._wake_at = NEVER  # The time that the last Wake command requested.
         self.is_ended = False
@@ -79,12 +84,14 @@ class Engine:
             host: The server name from the client's TLS handshake with the proxy, or None if there was no handshake.
         """
         out: list[Command] = []
+        # If the service is known to send the first message, time that greeting as the response to an empty request.
         if self._stats.current_second.service_speaks_first:
             self._pipeline.opaque_timer = OpaqueExchangeTimer(self._stats.current_second)
             self._pipeline.opaque_timer.on_client_data(b"", now)
         self._http_filter.host = host
         self._chain.open(faults, client, now)
         self._update_toxics(now, out)
+        # Faults that are still waiting to be attached must also treat this connection as new.
         self._chain.is_new = self._chain.kubelet_detector is not None or self._chain.awaits_server_name
         self._advance(now, out)
         if not self.is_ended:
@@ -127,15 +134,18 @@ class Engine:
         if self.is_ended:
             return out
         if direction == UPSTREAM:
+            # A client that closes before it has been identified is not counted as a real client.
             self._on_client_identified(now, out, is_real_client=False)
             self._client_gave_up = not self._http_filter.just_sent_request(now)
             self._record_client_departure(now)
             if self._pipeline.opaque_timer is not None:
                 self._pipeline.opaque_timer.on_client_close(now)
+            # The filter returns True if the EOF can be forwarded now.
             if self._http_filter.on_client_close(now, out):
                 self._pipeline.input_ended[UPSTREAM] = True
         else:
             self._end_opaque_exchange(orderly=self._client_gave_up)
+            # The filter returns True if it defers the close until its pending replies have been sent.
             if not self._http_filter.on_server_close(CloseMode.CLOSE, now, out):
                 self._pipeline.input_ended[DOWNSTREAM] = True
         if not self.supports_half_close and (direction == UPSTREAM or self._pipeline.input_ended[DOWNSTREAM]):
@@ -147,8 +157,8 @@ class Engine:
         """Handle a broken connection at the source of `direction`.
 
         If the client's side broke, both sockets are reset at once. If the service's side broke, the client first
-        receives the pending data, and its connection then ends according to `close_mode`. Pass CLOSE if the service was
-        never reached.
+        receives the pending data, and the client's connection then ends according to `close_mode`. Pass
+        `CloseMode.CLOSE` if the proxy could not connect to the service.
         """
         out: list[Command] = []
         if self.is_ended:
@@ -168,13 +178,14 @@ class Engine:
         return out
 
     def _record_client_departure(self, now: float) -> None:
+        """Record when the client closed the connection, unless the service closed it first."""
         if not self._pipeline.input_ended[DOWNSTREAM]:
             self._http_filter.client_closed_at = self._http_filter.client_closed_at or now
 
     def _end_opaque_exchange(self, *, orderly: bool = False) -> None:
-        """Tell the opaque timer that the service will send nothing more, unless data is still queued.
+        """Tell the opaque timer that no response can arrive anymore. Do nothing if data is still queued for the client.
 
-        `orderly` is true if the client closed first, so that the service's close is not a failure.
+        `orderly` is true if the client closed first. In that case, the service's close is not a failure.
         """
         timer = self._pipeline.opaque_timer
         if timer is not None and not self._pipeline.has_queued_data(DOWNSTREAM):
@@ -199,7 +210,10 @@ class Engine:
         return out
 
     def add_protocol_note(self, protocol: str, counter: str) -> None:
-        """Add this connection to the counter named `counter` of every current and future fault for `protocol`."""
+        """Make all current and future faults for `protocol` count this connection in their counter `counter`.
+
+        The counter's name says how the connection's TLS was handled, or why the connection cannot be parsed.
+        """
         self._http_filter.add_protocol_note(protocol, counter)
 
     def poll_unanswered(self, now: float) -> float:
@@ -207,7 +221,7 @@ class Engine:
         return self._http_filter.poll(now, client_closed=self._client_gave_up)
 
     def on_abort(self) -> None:
-        """Handle both sockets being closed without a command from this engine."""
+        """End the engine because the caller has closed both sockets on its own initiative."""
         if not self.is_ended:
             self._finish(Reset(), [])
 
@@ -218,9 +232,9 @@ class Engine:
 
     @property
     def is_draining(self) -> bool:
-        """Whether both directions of a connection without half-close have ended.
+        """Whether the connection does not support half-close and accepts no more data in either direction.
 
-        The client may then disconnect while its data is still on the way to the service.
+        In this state, the client is allowed to disconnect while its data is still on the way to the service.
         """
         return not self.supports_half_close and all(self._pipeline.input_ended)
 
@@ -231,7 +245,7 @@ class Engine:
         self._http_filter.skip_exchanges(count)
 
     def replay_forwarded(self, direction: int, data: bytes, at: float) -> Sequence[Command]:
-        """Catch up on data that arrived at time `at` and was already forwarded because no fault was active."""
+        """Process data that arrived at time `at`. The caller has already forwarded it, because no fault was active."""
         if self.is_ended:
             return ()
         if self.is_passive:
@@ -242,8 +256,11 @@ class Engine:
     def fast_path_state(self) -> tuple[bool, bool, OpaqueExchangeTimer | None]:
         """Return the state that the fast path needs.
 
-        The three values are whether the connection is idle between HTTP exchanges, whether its bytes need no parsing at
-        all, and the timer for the exchanges of an opaque protocol.
+        The result has three values:
+
+        - Whether the connection is idle between HTTP exchanges.
+        - Whether the connection's bytes need no parsing at all.
+        - The opaque timer, or None if it is not in use.
         """
         is_idle = self.is_passive and not self.is_ended and self._http_filter.is_idle()
         needs_no_parsing = self.is_passive and self._http_filter.is_opaque()
@@ -263,13 +280,16 @@ class Engine:
         connection must be either opaque or idle between HTTP exchanges.
         """
         http_filter = self._http_filter
+        # `host` is None until it is known whether the client sends a TLS server name. `unparsed_counter` is set once an
+        # ambiguous message has stopped the HTTP parser.
         if (
             not (self._chain.acts_on_bytes_only and self._chain.is_real_client)
             or http_filter.host is None
             or http_filter.unparsed_counter
         ):
             return None
-        if http_filter.non_http_counter:  # This is set once the connection no longer carries HTTP/1.1.
+        # `non_http_counter` is set once the connection no longer carries HTTP/1.1.
+        if http_filter.non_http_counter:
             is_eligible = http_filter.is_opaque()
         else:
             is_eligible = http_filter.is_idle() and self._pipeline.opaque_timer is None
@@ -288,7 +308,7 @@ class Engine:
             self._pipeline.opaque_timer.on_client_data(data, at)
 
     def replay_shaped(self, direction: int, data: bytes, at: float, chunks: TimedChunks) -> list[Command]:
-        """Catch up on a message that the fast path has already shaped. `chunks` is the part that is still unsent."""
+        """Process a message that the fast path has already shaped. `chunks` is the part that is still unsent."""
         self._pipeline.preshaped_chunks = chunks
         try:
             return self.on_data(direction, data, at)
@@ -298,7 +318,7 @@ class Engine:
     # ---- Support for splice(2), with which the kernel forwards data by itself
 
     def spliceable_bytes(self, direction: int) -> int:
-        """Return how many bytes of `direction` may be forwarded without inspection. The result may be negative."""
+        """Return how many bytes of `direction` may be forwarded without inspection. Treat a negative result as 0."""
         return self._http_filter.skippable_bytes(direction) if self.is_passive else 0
 
     def on_spliced(self, direction: int, count: int) -> None:
@@ -320,7 +340,7 @@ class Engine:
         self._chain.set_client_kind(is_real_client=is_real_client)
         if is_real_client:
             self._update_toxics(now, out)
-            # A fault that closes the connection does so before the service receives data.
+            # Advance now, so that a fault can close the connection before the service receives any data.
             self._advance(now, out)
         else:
             self._http_filter.exclude_from_stats()
@@ -362,7 +382,7 @@ class Engine:
         self._schedule_wake(next_due_at, out)
 
     def _flush_pipeline(self, now: float, pause_upstream: bool, pause_downstream: bool, out: list[Command]) -> None:
-        """Forward the data and EOFs that are due. Repeat until none is pending, because one EOF may cause another."""
+        """Forward the data and EOFs that are due. Repeat until no EOF is pending, because one EOF may cause another."""
         pipeline = self._pipeline
         http_filter = self._http_filter
         pause_upstream = pause_upstream or (self.may_respond and pipeline.is_full(DOWNSTREAM))
@@ -387,7 +407,11 @@ class Engine:
         self._close(self._pipeline.close_mode, out)
 
     def _apply_close_request(self, toxic: Toxic, now: float, out: list[Command]) -> None:
-        """End the streams or close the connection, if the toxic requests it through `cut_mode` or `close_mode`."""
+        """Carry out the toxic's request to end the connection, if there is one.
+
+        `toxic.cut_mode` ends the streams at the toxic's position in the pipeline, so data that has already passed the
+        toxic is still delivered. `toxic.close_mode` applies to the whole connection.
+        """
         if toxic.cut_mode is not None:
             cut_mode = toxic.cut_mode
             toxic.cut_mode = None
@@ -395,7 +419,7 @@ class Engine:
         self._close(toxic.close_mode, out)
 
     def _close(self, close_mode: CloseMode | None, out: list[Command]) -> None:
-        """Close the connection on behalf of a fault. Do nothing if `close_mode` is None or the connection has ended."""
+        """Close the connection in the given mode. Do nothing if `close_mode` is None or the connection has ended."""
         if close_mode is None or self.is_ended:
             return
         pipeline = self._pipeline
@@ -432,7 +456,8 @@ class Engine:
     def _has_ended(self) -> bool:
         """Return `is_ended`.
 
-        After one check of the attribute, mypy assumes that its value cannot change. Calling this method avoids that.
+        After one check of the attribute, mypy assumes that its value cannot change. Code that checks it a second time
+        calls this method, so that mypy does not consider that code unreachable.
         """
         return self.is_ended
 

@@ -13,7 +13,7 @@ import hashlib
 import math
 import struct
 
-_BATCH = struct.Struct("256I")  # `RandomSequence` takes this many 32-bit words from each hash.
+_BATCH = struct.Struct("256I")  # `RandomSequence` takes a batch of 256 unsigned 32-bit words from each hash.
 _MAX_GAP_BYTES = 1e18  # The cap on the gap between corrupted bytes. No real stream is this long.
 
 
@@ -45,8 +45,9 @@ class RandomSequence:
 class ByteCorruptor:
     """Corrupts each byte of a stream with the same probability, `rate`.
 
-    Instead of deciding about every byte, it draws the gap to the next corrupted byte from the geometric distribution.
-    The mode `bitFlips` flips one bit of that byte, and `randomBytes` replaces it with any other value.
+    Instead of making a random decision for every byte, the corruptor draws the gap to the next corrupted byte from the
+    geometric distribution. The mode `bitFlips` flips one bit of that byte, and `randomBytes` replaces the byte with any
+    other value.
     """
 
     __slots__ = ("_flips_bits", "_gap", "_log_intact_probability", "_numbers")
@@ -67,7 +68,7 @@ class ByteCorruptor:
         self._gap = 0
 
     def apply(self, data: bytes) -> tuple[bytes, int]:
-        """Corrupt the next part of the stream, and return it with the number of changed bytes."""
+        """Corrupt the next part of the stream. Return the resulting data and the number of changed bytes."""
         size = len(data)
         offset = self._gap
         if offset >= size:

@@ -1,7 +1,8 @@
 """Distinguishes the kubelet's health probes from the clients of a pod by the first bytes of a connection.
 
-The source address does not help, because clients that arrive through a node port have the kubelet's address. However,
-the kubelet opens a new connection for each probe and immediately sends its request in one piece.
+The source address cannot distinguish them, because clients that connect through a Kubernetes NodePort appear to have
+the same address as the kubelet. The first bytes are sufficient, because the kubelet opens a new connection for each
+probe and immediately sends its request in one piece.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class KubeletDetector:
         self._http2_stream: http2_codec.DirectionState | None = None  # This is set if the client speaks HTTP/2.
 
     def is_kubelet(self, data: bytes) -> bool | None:
-        """Return whether the client's next bytes are a kubelet probe, or None if more data is needed."""
+        """Inspect more data from the client, and return whether the client is the kubelet, or None if undecided."""
         if self._http2_stream is None and http2_codec.PREFACE.startswith(data[: len(http2_codec.PREFACE)]):
             self._http2_stream = http2_codec.DirectionState(http2_codec.PREFACE)
         if self._http2_stream is not None:
@@ -56,7 +57,10 @@ class KubeletDetector:
         return None
 
     def _matches_probe(self, target: bytes, user_agent: bytes = b"", *_: bytes) -> bool:
-        """Return whether a request has the path and user agent of a probe. Further user agents are ignored."""
+        """Return whether a request has the path and user agent of a probe.
+
+        If the request has several User-Agent headers, only the first is compared. The others go into `*_`.
+        """
         return any(
             path == unquote_to_bytes(target) and user_agent.startswith(agent_prefix)
             for path, agent_prefix in self._probes

@@ -11,7 +11,7 @@ V = TypeVar("V")
 
 
 class LruTable(Generic[V]):
-    """A mapping from strings that evicts its least recently used entry when it is full."""
+    """A mapping with string keys. When it is full, it evicts the least recently used entry."""
 
     def __init__(self, capacity: int = _DEFAULT_CAPACITY) -> None:
         self._capacity = capacity

@@ -1,7 +1,7 @@
-"""Selects the traffic that a fault affects, according to its parameters `match` and `sample`.
+"""Selects the traffic that a fault affects, according to the fault's parameters `match` and `sample`.
 
-A matcher requires all of its fields to match. A field that is a list matches if any of its values does. A sample
-selects a fixed share of the clients by hashing a key, such as an address or a cookie.
+Traffic satisfies `match` if it satisfies every field of that parameter. If a field is a list, any one of its values is
+sufficient. `sample` selects a fixed share of the clients by hashing a key, such as an address or a cookie.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ RequestPredicate = Callable[[RequestHead], bool]
 
 @lru_cache(maxsize=1_024)
 def _parse_ip_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """Parse an IP address, dropping its zone and unmapping IPv4-in-IPv6. Return None if it is invalid."""
+    """Parse an IP address, or return None if it is invalid.
+
+    A zone suffix such as `%eth0` is dropped, and an IPv4-mapped IPv6 address is converted to IPv4.
+    """
     try:
         address = ipaddress.ip_address(text.partition("%")[0])
     except ValueError:
@@ -47,6 +50,7 @@ class Matcher:
         """The patterns for the client's TLS server name. If there are none, any name matches."""
         statuses = getattr(spec, "status", None) or []
         self._statuses = {status for status in statuses if isinstance(status, int)}
+        # A string names a class of statuses, such as "5xx". Only its first digit is kept.
         self._status_classes = {int(status[0]) for status in statuses if isinstance(status, str)}
         self._predicates: list[RequestPredicate] = []
         if not isinstance(spec, StatementMatch):  # In a StatementMatch, `query` is SQL, not a query string.
@@ -55,7 +59,7 @@ class Matcher:
                 if field_value is not None:
                     self._predicates.append(make_predicate(field_value))
         self.needs_response = bool(statuses)
-        """Whether the matcher has a condition on the status, so that it can decide only when the response arrives."""
+        """Whether the matcher has a condition on the status. If so, it can decide only when the response arrives."""
 
     def matches_connection(self, client: str, host: str) -> bool:
         """Return whether a connection matches, given the client's IP address and its TLS server name."""
@@ -151,7 +155,7 @@ def header_values(head: RequestHead, name: str) -> list[str]:
 
 
 def decode_header(raw: bytes) -> str:
-    """Decode header bytes as UTF-8, which most clients send, or else as Latin-1, as early standards required."""
+    """Decode header bytes as UTF-8, which most clients send. Fall back to Latin-1, which early standards required."""
     try:
         return raw.decode()
     except UnicodeDecodeError:
@@ -175,7 +179,10 @@ def trace_id(head: RequestHead) -> str | None:
 
 
 class ClientKey:
-    """The key that identifies a client: `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`."""
+    """Extracts the value that identifies a client.
+
+    The argument `by` selects the value: `clientAddress`, `connection`, `trace`, `header:NAME` or `cookie:NAME`.
+    """
 
     def __init__(self, by: str) -> None:
         self.kind, _, self._name = by.partition(":")
@@ -202,8 +209,8 @@ class ClientSampler:
     def __init__(self, spec: proxy_base.Sample, seed: int) -> None:
         self._fraction = spec.percent / 100
         self.key = ClientKey(spec.by)
-        # Each fault has its own seed, but all faults should select the same traces, so traces use a fixed seed. Trace
-        # IDs are random, so that seed does not select the same users every time.
+        # Each fault has its own seed, but all faults should select the same traces, so sampling by trace uses a fixed
+        # seed. This does not select the same users in every experiment, because trace IDs are random.
         self._seed = 0 if self.key.kind == "trace" else seed
 
     def contains(self, client: str, connection_number: int, head: RequestHead | None = None) -> bool:

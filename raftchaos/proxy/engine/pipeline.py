@@ -1,15 +1,14 @@
 """The byte pipeline of one connection: delays, half-closes and backpressure in both directions.
 
-Each toxic that *shapes* a direction, meaning that it decides when bytes are sent, is a stage with its own delay queue.
-Data passes through the stages in the order of their faults. When a fault is reverted, the data of its stage moves on to
-the next stage, and the other stages keep theirs.
+A *toxic* is the state and behavior of one fault on one connection. A toxic *shapes* data by deciding when each byte is
+sent. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
 
-The end of a stream (EOF) travels through the same stages after the data, as an empty chunk. Methods append the
-resulting commands to the list `out`.
+Each toxic that shapes a direction is a *stage* with its own delay queue. Data passes through the stages in the order of
+their faults. When a fault is reverted, the data queued in its stage moves on to the next stage. The queues of the other
+stages are not flushed. The end of a stream (EOF) travels through the same stages after the data, as an empty chunk.
 
-A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
-server, and DOWNSTREAM the opposite. An *exchange* is an HTTP request with its response. The *fast path* is code that
-relays simple traffic without this pipeline.
+An *exchange* is an HTTP request with its response. The *fast path* is code that relays simple traffic without this
+pipeline. Methods append the resulting commands to the list `out`.
 """
 
 from __future__ import annotations
@@ -61,23 +60,24 @@ class Pipeline:
     def __init__(self, budget: BufferBudget) -> None:
         self.budget = budget
         self._paused = [False, False]
-        self._eof_entered = [False, False]  # The end of the stream has entered the stages.
-        self._cut_modes: list[CloseMode | None] = [None, None]  # This is set when a toxic has cut the stream.
+        self._eof_entered = [False, False]  # Whether the EOF has been fed into the first stage.
+        # The close mode that was passed to `cut`, if any.
+        self._cut_modes: list[CloseMode | None] = [None, None]
         self._stages: list[list[PipelineStage]] = [[], []]
         self.input_ended = [False, False]
         """Whether a direction accepts no more data. Queued data is still sent."""
         self.resets_client = False
         """Whether the client's connection ends with a reset once the data queued for the client has been sent."""
         self.eof_sent = [False, False]
-        """Whether the end of a direction has left the pipeline."""
+        """Whether the EOF of a direction has left the pipeline."""
         self.close_mode: CloseMode | None = None
         """The way to close the connection. It is set when the EOF that `cut` inserted has left the pipeline."""
         self.preshaped_chunks: TimedChunks | None = None
-        """The chunks to use for the next `emit`, if the fast path has already called the toxic for that data."""
+        """The chunks that the next `emit` sends in place of its data, because the fast path has already shaped it."""
         self.opaque_timer: OpaqueExchangeTimer | None = None
         """The timer that estimates response times if the protocol is not parsed, or None if it is not in use."""
         self.command_timer: CommandTimer | None = None
-        """The timer for database commands and queries, or None if the connection carries none that are parsed."""
+        """The timer for database commands and queries, or None if no database protocol is being parsed."""
 
     def is_idle(self) -> bool:
         """Return whether no data is queued and no direction has ended or is paused."""
@@ -136,7 +136,7 @@ class Pipeline:
                         self._feed_stages(index, direction, exchange, now, data, now, out)
 
     def emit(self, direction: int, exchange: Exchange | None, data: bytes, now: float, out: list[Command]) -> None:
-        """Feed data into the pipeline, which sends it now or later. Data after the end of a direction is discarded."""
+        """Feed data into the pipeline, which sends it now or later. If the direction has ended, discard the data."""
         if not data or self.input_ended[direction]:
             return
         if self.preshaped_chunks is not None:
@@ -151,7 +151,7 @@ class Pipeline:
     def _send_or_queue(
         self, direction: int, exchange: Exchange | None, at: float, chunk: bytes, now: float, out: list[Command]
     ) -> None:
-        """Send a chunk that the only stage has already shaped, or queue it if it is not due."""
+        """Send a chunk from `preshaped_chunks`, or queue it if it is not due. The direction has exactly one stage."""
         queue = self._stages[direction][0].queue
         if at <= now and not queue.chunks:
             self._send(direction, chunk, now, out)
@@ -181,7 +181,7 @@ class Pipeline:
         out.append(Send(direction, data))
 
     def record_response_data(self, data: bytes, now: float) -> None:
-        """Tell the opaque timer that the client receives data, and drop the timer once it stops counting."""
+        """Report data for the client to the opaque timer. Drop the timer if it needs no further data."""
         if self.opaque_timer is not None and not self.opaque_timer.on_server_data(data, now):
             self.opaque_timer = None
 
@@ -195,7 +195,10 @@ class Pipeline:
         now: float,
         out: list[Command],
     ) -> None:
-        """Pass data, or an EOF, through the stages from `index` on. `at` is when it left the previous stage."""
+        """Pass data through the stages, starting at `index`. Empty data stands for an EOF.
+
+        `at` is the time at which the data left the previous stage.
+        """
         if not data:
             self._feed_eof(index, direction, at, now, out)
             return
@@ -221,7 +224,7 @@ class Pipeline:
             self._send(direction, data, now, out)
 
     def _feed_eof(self, index: int, direction: int, at: float, now: float, out: list[Command]) -> None:
-        """Pass the end of a direction through the stages from `index` on. Each stage accepts only one EOF."""
+        """Pass an EOF through the stages, starting at `index`. Each stage accepts only one EOF."""
         for stage in self._stages[direction][index:]:
             if stage.saw_eof:
                 return
@@ -247,12 +250,12 @@ class Pipeline:
         """
         for direction in DIRECTIONS:
             stages = self._stages[direction]
-            for index, stage in enumerate(stages, 1):
+            for next_index, stage in enumerate(stages, 1):
                 if stage.toxic is toxic:
                     stage.saw_eof = True
                     stage.queue.flush()
                     self._cut_modes[direction] = close_mode
-                    self._feed_eof(index, direction, now, now, out)
+                    self._feed_eof(next_index, direction, now, now, out)
 
     def advance(self, direction: int, now: float, should_pause: bool, out: list[Command]) -> None:
         """Send due data, forward an EOF, and pause or resume reading.
@@ -277,7 +280,7 @@ class Pipeline:
         out.append(Pause(direction) if should_pause else Resume(direction))
 
     def has_pending_eof(self) -> bool:
-        """Return whether a direction has ended since the last `advance`."""
+        """Return whether a direction has ended, but `advance` has not yet fed its EOF into the stages."""
         return self.input_ended != self._eof_entered
 
     def is_full(self, direction: int) -> bool:

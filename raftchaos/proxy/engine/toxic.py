@@ -1,15 +1,17 @@
 """The base classes of all proxy faults: `TrafficFault` and `Toxic`.
 
 A `TrafficFault` is one fault on one proxy. It selects connections and creates a `Toxic` for each of them. The toxic
-holds the state of the fault on that connection, and the engine calls its hooks as traffic passes.
+holds the state of the fault on that connection. The *engine*, which is the state machine of the connection, calls the
+toxic's hooks as traffic passes.
 
-Both are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. Connections are
-numbered from the moment of injection, and so are the requests on each connection. Random decisions are hashes of these
-numbers and the run's seed. The same seed therefore selects the same connections and requests.
+Both classes are sans-I/O: they receive events and return decisions. All times are CLOCK_BOOTTIME seconds. When a fault
+is injected, it starts numbering the connections, and the requests on each connection. Random decisions are hashes of
+these numbers and the fault's seed. The same seed therefore selects the same connections and requests.
 
-The *engine* is the state machine of one connection. An *exchange* is an HTTP request with its response. A toxic
-*shapes* a direction by deciding when its bytes are sent; each shaping toxic is one *stage* of the connection's
-pipeline. A fault's `sample` selects a share of the clients, and the other clients form the *control group*.
+An *exchange* is an HTTP request with its response. UPSTREAM is the direction from the client to the service, and
+DOWNSTREAM the opposite. A toxic *shapes* a direction by deciding when its bytes are sent; each shaping toxic is one
+*stage* of the connection's pipeline. A fault's `sample` selects a share of the clients, and the other clients form the
+*control group*.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both
 """The directions that each value of the parameter `direction` stands for."""
 
 FAULTS: Final[dict[str, type[TrafficFault]]] = {}
-"""All fault classes of the data plane, by type."""
+"""All proxy fault classes, by their `type` attribute."""
 
 
 DirectedChunks = list[tuple[int, bytes]]
@@ -59,11 +61,11 @@ class ClientInfo(NamedTuple):
     address: str
     """The IP address of the client."""
     is_new: bool = True
-    """Whether the connection is just opening, rather than having been open when the fault was injected."""
+    """Whether the connection is just opening. It is false if the connection was open before the fault's injection."""
     host: str = ""
     """The server name that the client sent in its TLS handshake (SNI)."""
     sampled: dict[TrafficFault, bool] | None = None
-    """A dictionary that faults fill in: for each fault with a `sample`, whether this connection is in the sample."""
+    """An output parameter: each fault with a `sample` records here whether this connection is in its sample."""
 
 
 class FaultResponse(NamedTuple):
@@ -85,9 +87,9 @@ class EffectCounters:
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.connections_seen = 0
-        """The number of connections seen. It is reported only if all counters are 0, to show that there was traffic."""
+        """The number of connections seen. If all counters are 0, `report` adds it to show that there was traffic."""
         self.delays = LogHistogram()
-        """The injected delays in milliseconds. On injection, this is replaced by a histogram that all faults share."""
+        """The injected delays in milliseconds. When the fault is injected, a shared histogram replaces this one."""
 
     def add_delay(self, seconds: float, counter: str = "") -> None:
         """Record a delay. If `counter` is given, also increment that counter and `touched`."""
@@ -149,7 +151,7 @@ class Toxic:
         mode.
         """
         self.is_reverted = False
-        """Whether the fault was reverted. An edit in progress still completes, but stops damaging the message."""
+        """Whether the fault was reverted. If so, an edit in progress finishes its message without further damage."""
 
     @property
     def acts_on_bytes_only(self) -> bool:
@@ -165,7 +167,7 @@ class Toxic:
     def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
         """Handle a complete request head. Return a response to send in place of the service, or None.
 
-        The toxic may replace `exchange.head`, provided that the request still ends at the same byte.
+        The toxic may replace `exchange.head`, provided that the new head does not change how the body is delimited.
         """
         return None
 
@@ -199,10 +201,10 @@ class Toxic:
         return None
 
     def override_state_query(self, request: Any) -> Any:
-        """Override the answer to a status query, such as Redis' INFO, to match the errors that `refuse` returns.
+        """Override the answer to a state query, such as Redis' INFO, to match the errors that `refuse` returns.
 
-        Return None to keep the server's real answer. Otherwise, return the data from which the protocol filter builds a
-        different answer.
+        Return None to keep the server's real answer. Otherwise, return the protocol-specific data from which the engine
+        builds a different answer.
         """
         return None
 
@@ -217,9 +219,9 @@ class Toxic:
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         """Handle traffic that an HTTP toxic cannot affect.
 
-        Such traffic is either a connection that does not carry HTTP/1.1 or has stopped doing so, or `count` requests
-        that could not be parsed because the end of an earlier message was ambiguous. `kind` is the name of the effect
-        counter that gives the reason.
+        There are two cases. Either the connection does not carry HTTP/1.1 (or no longer does), or `count` requests
+        could not be parsed because the end of an earlier message was ambiguous. `kind` is the name of an effect
+        counter, such as "skipped_http2", and identifies the reason.
         """
 
     def shapes(self, direction: int) -> bool:
@@ -230,7 +232,7 @@ class Toxic:
         """Return the chunks to send for data that arrived at time `at`. Their times must never decrease.
 
         `exchange` is the HTTP exchange to which the data belongs, or None for other protocols. If `acts_on_bytes_only`
-        is true, the toxic may read only `exchange.number`.
+        is true, the toxic must not read any attribute of `exchange` other than `number`.
         """
         return [(at, data)]
 
@@ -249,7 +251,7 @@ class Toxic:
         """Copy the state of the previous toxic after the fault's parameters have changed."""
 
     def on_wake(self, now: float) -> None:
-        """Handle the timer `wake_at`. The toxic must set `wake_at` again."""
+        """Handle the arrival of the time `wake_at`. The toxic must set `wake_at` to a later time or to NEVER."""
 
     def on_close(self) -> None:
         """Handle the removal of the toxic, because the connection has closed or the fault is no longer active."""
@@ -262,13 +264,13 @@ class TrafficFault(ABC):
     """A fault on one proxy. It selects connections and requests, and creates the toxics."""
 
     type: ClassVar[str]
-    """The name of the fault in documents. A subclass that defines it is registered in `FAULTS`."""
+    """The name of the fault in experiment documents. A subclass that defines it is registered in `FAULTS`."""
     event_type: ClassVar[str] = "fault"
     """The event type under which the traffic statistics count the fault's actions."""
     event_counter: ClassVar[str] = "touched"
     """The effect counter that holds the number of events of `event_type`."""
     exempt_probes: Sequence[KubeletProbe] = ()
-    """The kubelet probes that the fault must not affect."""
+    """The Kubernetes health probes that the fault must not affect."""
 
     def __init_subclass__(cls) -> None:
         if "type" in vars(cls):
@@ -276,11 +278,11 @@ class TrafficFault(ABC):
 
     @classmethod
     def from_parameters(cls, parameters: Mapping[str, Any], seed: int) -> Self:
-        """Create the fault from parameters that are named as in documents.
+        """Create the fault from a mapping with the parameter names that experiment documents use.
 
         Raises:
-            ValueError: The parameters are invalid. They were validated earlier, so this indicates a bug or a main
-                process that runs a different release.
+            ValueError: The parameters are invalid. The main process of raftchaos has already validated them, so this
+                indicates a bug, or that the main process runs a different release than this process.
         """
         return cls(convert(parameters, proxy_fault_type(cls.type).parameters), seed)
 
@@ -289,6 +291,7 @@ class TrafficFault(ABC):
         self.effect = EffectCounters()
         self._next_connection_number = 0
         self.pulse = parameters.pulse
+        """The schedule on which the fault is switched on and off, or None if the fault is continuously active."""
         self.probability = parameters.probability
         self.order = parameters.order
         """The sort key among the faults of the proxy. A fault that replaces this one has the same key.
@@ -314,10 +317,12 @@ class TrafficFault(ABC):
         return NEVER
 
     def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it
-        """Prepare for being replaced by another fault. The replacement must not close the affected connections."""
+        """Prepare for being replaced by another fault. Unlike a revert, a replacement must not close any connection."""
 
     def attach(self, client: ClientInfo, now: float) -> Toxic | None:
-        """Return the toxic for a connection, or None if it is not selected. Connections are attached oldest first."""
+        """Return the toxic for a connection, or None if the fault does not select it. Call this oldest connection
+        first.
+        """
         connection_number = self._next_connection_number
         self._next_connection_number += 1
         self.effect.connections_seen += 1
@@ -331,10 +336,13 @@ class TrafficFault(ABC):
 
     @abstractmethod
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
-        """Return the toxic for a matching connection, or None. Connections are numbered from 0 at the injection."""
+        """Return the toxic for a matching connection, or None. The first connection since the injection is number 0."""
 
     def selects_connection(self, connection_number: int, client: ClientInfo) -> bool:
-        """Return whether `sample` and `probability` select this connection. If not, count it in the effect."""
+        """Return whether `sample` and `probability` both select this connection.
+
+        A connection that one of the two rejects increments the effect counter `control` or `passed`, respectively.
+        """
         if self.sample is not None:
             is_in_sample = self.sample.contains(client.address, connection_number)
             if client.sampled is not None:
@@ -363,13 +371,14 @@ class TrafficFault(ABC):
         if self.sample is None:
             return True
         is_in_sample = self.sample.contains(client.address, connection_number, exchange.head)
+        # Record whether the request is in the sample of at least one fault.
         exchange.sampled = is_in_sample or bool(exchange.sampled)
         if not is_in_sample:
             self.effect.add("control")
         return is_in_sample
 
     def skip_by_probability(self) -> bool:
-        """Count a connection or request that `probability` did not select.
+        """Count a connection or request that `probability` did not select, in the effect counter `passed`.
 
         The result is always False, meaning "not selected", so that a predicate can end with this call.
         """
@@ -382,7 +391,11 @@ class TrafficFault(ABC):
         return False
 
     def is_selected_by_probability(self, *decision_id: int | str) -> bool:
-        """Return True with the fault's probability. The same decision ID always gives the same result."""
+        """Return True with the fault's probability.
+
+        `decision_id` identifies the decision, for example by a connection number and a request number. The same ID
+        always gives the same result.
+        """
         if self.probability == 1:
             return True
         return self.probability > 0 and draw(self.seed, *decision_id) < self.probability

@@ -1,13 +1,11 @@
-"""The chain of toxics on one connection, kept in step with the faults of its proxy.
+"""The chain of toxics on one connection, kept in sync with the faults of the connection's proxy.
 
-A *toxic* is the state and behavior of one fault on one connection.
+A *toxic* is the state and behavior of one fault on one connection. A *real client* is any client other than the
+Kubernetes kubelet. The *tracker* parses the connection's traffic and detects its protocol.
 
 Two kinds of fault are attached late. A fault that exempts the kubelet's health probes waits until the connection is
-known to come from a real client. A fault that matches on the host waits until the client has sent its TLS server name
-(SNI).
-
-A *real client* is any client other than the kubelet. The *tracker* parses the connection's traffic and knows its
-protocol.
+known to come from a real client. A fault that applies only to certain host names waits until the client has sent its
+TLS server name (SNI).
 """
 
 from __future__ import annotations
@@ -45,7 +43,8 @@ class ToxicChain:
         self._tracker = tracker
         self._client_address = ""
         self._toxic_by_fault: dict[TrafficFault, Toxic | None] = {}
-        self._in_sample: dict[TrafficFault, bool] = {}  # This has an entry for each fault that samples connections.
+        # For each fault that affects only a sample of the clients: whether this connection is in that sample.
+        self._in_sample: dict[TrafficFault, bool] = {}
         self.proxy_faults: list[TrafficFault] = []
         """All faults on the proxy. Call `update` after changing them."""
         self.toxics: list[Toxic] = []
@@ -53,11 +52,11 @@ class ToxicChain:
         self.closing_toxics: list[Toxic] = []
         """The subset of `toxics` that may close the connection."""
         self.acts_on_bytes_only = False
-        """Whether there is at least one toxic, and all of them act only on bytes."""
+        """Whether there is at least one toxic, and all toxics treat the connection as a plain byte stream."""
         self.is_new = True
-        """Whether faults that are attached now should treat the connection as just opening."""
+        """Whether a fault that is attached now should treat the connection as new rather than as already open."""
         self.kubelet_detector: KubeletDetector | None = None
-        """The detector, for as long as it is unclear whether the connection is a kubelet probe."""
+        """The detector of kubelet probes. It is None once the client is identified, or if no fault exempts probes."""
         self.silence_deadline = NEVER
         """The time after which a connection that has sent nothing is assumed to come from a real client."""
         self.is_real_client = True
@@ -75,9 +74,10 @@ class ToxicChain:
             self.is_real_client = False
 
     def is_kubelet(self, direction: int, data: bytes) -> bool | None:
-        """Return whether the first data shows a kubelet probe, or None if more data is needed.
+        """Inspect early data, and return whether the connection is a kubelet probe, or None if more data is needed.
 
-        On a probe's connection the service never speaks first, except to send its HTTP/2 settings.
+        During a probe, the service sends nothing before the request except its HTTP/2 settings. Any other early data
+        from the service therefore means that the connection is not a probe.
         """
         assert self.kubelet_detector is not None
         if direction == UPSTREAM:
@@ -115,10 +115,11 @@ class ToxicChain:
         self.toxics = toxics = [toxic for toxic in self._toxic_by_fault.values() if toxic is not None]
         self.closing_toxics = [toxic for toxic in toxics if toxic.may_close]
         self.acts_on_bytes_only = bool(toxics) and all(toxic.acts_on_bytes_only for toxic in toxics)
-        sample_memberships = [
+        in_sample_flags = [
             is_in_sample for fault, is_in_sample in self._in_sample.items() if fault in self._toxic_by_fault
         ]
-        self._tracker.sampled = any(sample_memberships) if sample_memberships else None
+        # `sampled` is whether the connection is in any active fault's sample, or None if none samples connections.
+        self._tracker.sampled = any(in_sample_flags) if in_sample_flags else None
 
     def close(self) -> None:
         """Detach all toxics because the connection has closed."""
@@ -131,7 +132,10 @@ class ToxicChain:
         self.acts_on_bytes_only = False
 
     def _hand_over_state(self, fault: TrafficFault, toxic: Toxic) -> None:
-        """Pass the state of a detached toxic to its successor. A replacement fault has the same nonzero `order`."""
+        """Pass the state of a detached toxic to the toxic of the fault that replaces `fault`, if there is one.
+
+        A replacement is recognized by having the same nonzero `order`, which is the sort key of a proxy's faults.
+        """
         for other_fault, successor in self._toxic_by_fault.items():
             if fault.order and other_fault.order == fault.order and successor is not None:
                 successor.take_over_from(toxic)
@@ -140,8 +144,11 @@ class ToxicChain:
         tracker = self._tracker
         toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
         if toxic is not None:
-            # The connection does not carry HTTP/1.1, and the counter's name says which protocol it carries instead.
+            # `non_http_counter` is set if the connection does not carry HTTP/1.1. It names the counter for the actual
+            # protocol. `unparsed_counter` is set if the cause was an ambiguous HTTP message, which is counted
+            # separately.
             if tracker.non_http_counter and not tracker.unparsed_counter:
                 toxic.on_unsupported_traffic(tracker.non_http_counter)
+            # Tell the new toxic what is already known: how TLS was handled, or why the connection cannot be parsed.
             tracker.replay_protocol_notes(toxic)
         return toxic

@@ -4,13 +4,13 @@ An *exploration* is the automatic search for sets of faults that break a service
 set of faults, and a *candidate* is one kind of fault at one proxy. A *trial token* is a header value that names the
 candidates of a trial.
 
-The cluster's leader sends each node a batch of trial tokens, the *assignment*. The *entry*, the proxy in front of the
-service, attaches each token to one request. The services propagate the header, and each proxy behind the entry injects
-the candidate that the token names for that proxy. A request without a token gets no fault, unless a *global fault* (one
-that affects all traffic) is active.
+The leader of the raftchaos cluster sends each node a batch of trial tokens, the *assignment*. The proxy in front of the
+service is the *entry*; it attaches each token to one request. The service and its dependencies propagate the header to
+their own requests. Each proxy behind the entry then injects the candidate that the token names for that proxy. A
+request without a token gets no fault, unless a *global fault* (one that affects all traffic) is active.
 
 - `ingress` is the entry: it selects requests, attaches tokens and records the outcomes.
-- `classifier` decides whether a response was served, failed or is suspicious.
+- `classifier` classifies a response as successful, failed or suspicious.
 - `baggage` writes, reads and removes the token in the header.
 - `injector` applies the faults that a token names.
 - `candidates` builds those faults from the ordinary proxy faults.

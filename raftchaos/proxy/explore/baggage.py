@@ -28,21 +28,26 @@ _LIST_HEADERS: Final = ("baggage", "tracestate", "correlation-context")
 _LINE_FOLD: Final = re.compile(rb"\r?\n[ \t]+")
 _TRACEPARENT: Final = re.compile(rb"\ntraceparent:", re.I)
 _MAX_PERCENT_DECODINGS: Final = 4
-"""The number of nested percent-encodings to check, because each service on the way may remove one of them."""
+"""The number of nested percent-encodings to check when searching for tokens to remove.
+
+Each service in the call chain may decode the header once, which could reveal a token that was encoded several times.
+"""
 _TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
 """Groups: the tag, the checksum, the payload, and within the payload the trial number and the fault indexes."""
 
 
 class TrialHeaderCodec:
-    """The encoding of one task's trial tokens in one header.
+    """Encodes and decodes the trial tokens of one experiment in one header.
 
-    A token is `<tag><checksum>.<trial number>.<faults>`, where the tag identifies the task. In a list header it is the
-    member `raftchaos=TOKEN`. Any other header is opaque text, which some services propagate only if it consists of
-    letters, digits, `-` and `_`. Such a header gets the suffix `-raftchaos_TOKEN`, with `_` in place of the dots.
+    A token is `<tag><checksum>.<trial number>.<faults>`. The tag is a hash of the seed, and identifies the experiment.
+    In a header from `_LIST_HEADERS`, the token is the member `raftchaos=TOKEN`.
+
+    Any other header is treated as opaque text. Some services propagate such text only if it consists of letters,
+    digits, `-` and `_`. The token is therefore appended as `-raftchaos_TOKEN`, with `_` in place of the dots.
     """
 
     def __init__(self, header: str, seed: int) -> None:
-        """Create the codec for a header, whose name must be in lower case."""
+        """Create the codec. `header` is the name of the header, in lower case."""
         self._header = header.encode()
         self._tag = hashlib.blake2b(b"%d" % seed, digest_size=4).hexdigest().encode()
         self._salt = int(self._tag, 16)
@@ -69,9 +74,9 @@ class TrialHeaderCodec:
         return [value for name, value in head.fields if name == self._header]
 
     def read(self, head: RequestHead) -> tuple[int, bytes] | None:
-        """Return a request's trial number, and the indexes of its faults separated by `-`.
+        """Return the trial number and the fault indexes from a request's token. The indexes are joined by `-`.
 
-        Return None if the request has no token of this task, and `ALTERED_TOKEN` if its token has been altered.
+        Return None if the request has no token of this experiment, and `ALTERED_TOKEN` if its token has been altered.
         """
         values = self._values(head)
         if not values:
@@ -87,6 +92,7 @@ class TrialHeaderCodec:
     def _parse_token(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
         tag, checksum, payload, number, fault_indexes = match.groups()
         if tag != self._tag:
+            # A key without a well-formed token has been altered. A different tag belongs to another experiment.
             return ALTERED_TOKEN if tag is None else None
         return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else ALTERED_TOKEN
 
@@ -100,7 +106,11 @@ class TrialHeaderCodec:
         return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(payload, self._salt), self._field_separator, payload)
 
     def add_token(self, head: RequestHead, member: bytes) -> RequestHead:
-        """Return the head with a member added to the header's first occurrence, as many services ignore the others."""
+        """Return the head with `member` added to the header.
+
+        If the header occurs several times, the member goes into the first occurrence, because many services ignore the
+        others.
+        """
         fields = head.fields
         if self._is_tracestate:
             fields = _with_traceparent(fields, member)
@@ -125,7 +135,7 @@ class TrialHeaderCodec:
         return value + self._member_separator + member
 
     def remove_tokens(self, head: RequestHead) -> RequestHead:
-        """Return the head without any member that resembles a trial token, or the same head if it has none."""
+        """Return the head without the members that resemble a trial token. If there are none, return `head` itself."""
         values = self._values(head)
         if not (values and any(map(self._mentions_key, values))):
             return head
@@ -137,7 +147,8 @@ class TrialHeaderCodec:
     def _strip_line(self, line: re.Match[bytes]) -> bytes:
         if not self._mentions_key(line[1]):
             return line[0]
-        # Unfold the line first, because the remainder of a folded line could look like the end of the head.
+        # Join continuation lines first. If a member were removed from one, the blank line left over could look like the
+        # end of the head.
         remaining = self._strip_value(_LINE_FOLD.sub(b" ", line[1]))
         if not remaining:
             return b""
@@ -162,7 +173,7 @@ class TrialHeaderCodec:
 def _with_traceparent(fields: bytes | HeaderFields, member: bytes) -> bytes | HeaderFields:
     """Add a `traceparent` if there is none, because services drop a `tracestate` that comes without one.
 
-    The new trace is not sampled, so it costs the services nothing.
+    The new `traceparent` has its "sampled" flag cleared, so the services do not record the trace.
     """
     digits = hashlib.blake2b(member, digest_size=24).hexdigest().encode()
     parent = b"00-%s-%s-00" % (digits[:32], digits[32:])

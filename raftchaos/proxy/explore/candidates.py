@@ -1,13 +1,14 @@
 """Builds the proxy faults that implement the candidates of an exploration.
 
-An *exploration* is the automatic search for faults that break a service, and a *candidate* is one kind of fault that it
-may inject at one proxy. A candidate becomes one ordinary fault for each protocol that its proxy may carry.
+An *exploration* is the automatic search for faults that break a service, and a *candidate* is one kind of fault that
+the exploration may inject at one proxy. A candidate becomes one ordinary fault for each protocol that its proxy may
+carry.
 
-A candidate normally applies only to requests whose *trial token* (a header value that lists candidates) names it. A
-*global fault* is a candidate that applies to all traffic instead. `Candidate.everybody` is true for those.
+A *trial token* is a header value that lists candidates. A candidate normally applies only to the requests whose token
+lists it. A *global fault* is a candidate that applies to all traffic instead; its field `Candidate.everybody` is true.
 
-An *effect* is a set of counters that record what a fault did. A *toxic* is the state and behavior of one fault on one
-connection.
+A fault's *effect* is the set of counters that record what the fault did. A *toxic* is the state and behavior of one
+fault on one connection.
 """
 
 from __future__ import annotations
@@ -26,13 +27,17 @@ from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, EffectCounters, Tim
 from raftchaos.proxy.protocols.http1.framing import Exchange, ExchangeObserver
 
 _HTTP_RELATED_KINDS: Final = ("skipped_http2", "skipped_websock", "unfollowed_", "unchanged")
-"""The prefixes of those `kind` values of `on_unsupported_traffic` that mean a variant of HTTP, which is not reset."""
+"""The prefixes of the counter names for traffic that is unsupported but still related to HTTP.
+
+They stand for HTTP/2, WebSocket, messages that cannot be parsed, and messages too ambiguous to edit.
+`_ResetNonHttpToxic` does not reset such connections.
+"""
 
 
 class CandidateEffect(EffectCounters, ExchangeObserver):
-    """Counts the changes that one candidate makes and the responses to its requests.
+    """Counts how often one candidate altered the traffic, and how many of its requests got a complete response.
 
-    All effects are also forwarded to the effect of the whole exploration.
+    The named counters are not stored here. Updates to them are forwarded to the effect of the whole exploration.
     """
 
     __slots__ = ("_completed_requests", "_effect_count", "_exploration_effect", "_fault_index")
@@ -57,6 +62,7 @@ class CandidateEffect(EffectCounters, ExchangeObserver):
         self._exploration_effect.add_affected(name, amount)
 
     def on_complete(self, status: int, seconds: float) -> None:
+        # Status 0 means that the client got no complete response.
         if status:
             self._completed_requests += 1
 
@@ -72,7 +78,7 @@ class CandidateEffect(EffectCounters, ExchangeObserver):
 
 
 class RequestFaults(NamedTuple):
-    """The faults that implement a candidate for one HTTP/1.1 request and for one gRPC call."""
+    """The faults that apply a candidate to a single request: one for HTTP/1.1, and optionally one for gRPC."""
 
     http: TrafficFault
     grpc: TrafficFault | None
@@ -86,9 +92,9 @@ def build_request_faults(candidate: Candidate, seed: int, effect: CandidateEffec
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = http_equivalent(fault, is_global=candidate.everybody)
-    grpc = grpc_equivalent(fault)
-    return RequestFaults(_build(http, seed), None if grpc is None else _build(grpc, seed), effect)
+    http_fault = http_equivalent(fault, is_global=candidate.everybody)
+    grpc_fault = grpc_equivalent(fault)
+    return RequestFaults(_build(http_fault, seed), None if grpc_fault is None else _build(grpc_fault, seed), effect)
 
 
 def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
@@ -98,9 +104,10 @@ def build_global_faults(candidate: Candidate, seed: int) -> list[TrafficFault]:
         ValueError: The candidate is invalid.
     """
     fault = _decode(candidate)
-    http = http_equivalent(fault, is_global=candidate.everybody)
-    grpc = None if candidate.type in BYTE_STREAM_TYPES else grpc_equivalent(fault)
-    faults = [_build(variant, seed) for variant in (http, grpc) if variant is not None]
+    http_fault = http_equivalent(fault, is_global=candidate.everybody)
+    # A fault that acts on the byte stream already affects gRPC calls, so it needs no gRPC variant.
+    grpc_fault = None if candidate.type in BYTE_STREAM_TYPES else grpc_equivalent(fault)
+    faults = [_build(variant, seed) for variant in (http_fault, grpc_fault) if variant is not None]
     return [*faults, _ResetNonHttp(ProxyParameters(), seed)] if candidate.type == "http_error" else faults
 
 
@@ -115,7 +122,7 @@ def _build(fault: CandidateFault, seed: int) -> TrafficFault:
 
 
 class _ResetNonHttp(TrafficFault):
-    """Resets the connections of protocols other than HTTP, as their equivalent of an HTTP error."""
+    """Resets non-HTTP connections. For them, a reset is the equivalent of an HTTP error."""
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
         return _ResetNonHttpToxic(self)
@@ -132,7 +139,7 @@ class _ResetNonHttpToxic(Toxic):
 
     @property
     def acts_on_bytes_only(self) -> bool:
-        return False  # HTTP requests are not affected.
+        return False  # The toxic depends on the protocol, because it must leave HTTP connections alone.
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         if self.close_mode is None and not kind.startswith(_HTTP_RELATED_KINDS):
@@ -143,4 +150,5 @@ class _ResetNonHttpToxic(Toxic):
         return direction == UPSTREAM
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Forward the client's data, but withhold it from the service once a reset has been requested."""
         return [(at if self.close_mode is None else NEVER, data)]

@@ -1,7 +1,8 @@
-"""Classifies a response as served, failed or suspicious, from its status and the start of its body.
+"""Classifies a response as served (successful), failed or suspicious, from its status and the start of its body.
 
-A *suspicious* response resembles an error that the experiment does not define as a failure. The *exploration*, the
-automatic search for faults that break a service, compares such responses with the responses to fault-free requests.
+A response is *suspicious* if it looks like an error, but does not meet the user's definition of a failure. The
+*exploration* is the automatic search for faults that break a service. It judges a suspicious response by comparing it
+with the responses to fault-free requests.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _ERROR_PHRASES: Final = (
 # Matches a body that starts like an error in JSON, plain text or HTML.
 _MATCH_ERROR_BODY: Final = re.compile(
     rb"\s*+(?:"
-    # In JSON, only the outermost object counts: a correct list of jobs may include failed ones.
+    # In JSON, only the keys of the outermost object count, because a successful response may list failed jobs.
     rb'\{\s*(?:"[^"]*+"\s*:\s*(?:"[^"]*+"|[\w.+-]++)\s*,\s*){0,8}?"(?:'
     rb'errors?"\s*:\s*+(?:true|"[^"]|\{\s*"|\[\s*+[^\]])'
     rb'|(?:ok|success)"\s*:\s*false'
@@ -61,7 +62,11 @@ def classify_response(response: bytes, *, status: int, chunked: bool, error_text
 
 
 def response_fingerprint(response: bytes, status: int) -> int:
-    """Return a checksum of the status and, for a redirect, of its path pattern and first parameter name."""
+    """Return a checksum that is the same for similar responses.
+
+    The checksum covers the status. For a redirect, it also covers the target's path, with IDs replaced by a
+    placeholder, and the name of the target's first query parameter.
+    """
     path, _, query = _redirect_target(response, status).decode("latin-1").partition("?")
     return zlib.crc32(f"{endpoint_of(str(status), path)}?{query.partition('=')[0]}".encode())
 
@@ -84,5 +89,5 @@ def _dechunk(data: bytes) -> bytes:
 def _gunzip(data: bytes) -> bytes:
     try:
         return zlib.decompressobj(16 + zlib.MAX_WBITS).decompress(data, INSPECTED_BODY_BYTES)
-    except zlib.error:  # The body only starts like gzip.
+    except zlib.error:  # The body starts with gzip's magic number, but is not valid gzip.
         return data

@@ -5,11 +5,13 @@ request with a chosen set of faults. The entry attaches a *trial token* to some 
 names the faults that the other proxies inject into that request.
 
 The entry reports the outcome of each participant, and counts all other requests by *endpoint* (method and path
-pattern). It also removes tokens that come from outside, and never selects a health check.
+pattern). It also removes any trial token that a client has sent, and never selects a health check as a participant.
 
-The cluster's leader sends the tokens in batches, called *assignments*. `ParticipantSelector` chooses the requests that
-get a token, and enforces the experiment's limits regardless of the assignment. A *toxic* is the part of a fault that is
-attached to one connection.
+The leader of the raftchaos cluster sends the trial tokens in batches, called *assignments*. `ParticipantSelector`
+chooses the requests that get a token. It limits the share of participants even if an assignment asks for more. For
+this, requests earn *credit*, and each participant costs one unit of credit.
+
+A *toxic* is the part of a fault that is attached to one connection.
 """
 
 from __future__ import annotations
@@ -47,55 +49,59 @@ from raftchaos.proxy.stats.counters import endpoint_of, is_failure
 from raftchaos.records.record import MAX_INT64
 
 _MAX_BURST: Final = 2
-"""The burst size of the shared token bucket: the credit, in participants, that can accumulate while idle."""
+"""The maximum shared credit that can accumulate while no endpoint is spending it."""
 _MAX_ENDPOINT_CREDIT: Final = 2.0
-"""The credit, in participants, that one endpoint can save up."""
+"""The maximum credit that one endpoint can accumulate."""
 _MAX_REMEMBERED_ENDPOINTS: Final = 1_000
-"""The most endpoints whose credit is kept. The least recently assigned endpoint is dropped first."""
+"""The maximum number of endpoints whose credit is kept. The least recently assigned endpoint is dropped first."""
 _EPSILON: Final = 1e-9
 """The tolerance for rounding errors: twenty times 0.05 must count as 1."""
 
 _MAX_COUNTED_ENDPOINTS: Final = 1_000
-"""The most endpoints that are counted between two reports. Requests to further endpoints count as `OTHER`."""
+"""The maximum number of endpoints counted between two reports. Requests to further endpoints count as `OTHER`."""
 _MAX_REPORTED_ENDPOINTS: Final = 4 * limits.MAX_EXPLORE_ENDPOINTS
 _FIND_HEALTH_CHECK_HEADER: Final = re.compile(
     rb"\n(?:%s:|user-agent: *(?:kube-probe|elb-healthchecker|googlehc|envoy/hc|consul health))"
     % PROBE_HEADER.lower().encode(),
     re.I,
 ).search
-"""Finds the headers of probes and health checks.
+"""Finds the headers that mark raftchaos's own probes and the health checks of other systems.
 
-Failing such requests would distort the experiment's result, or get a server restarted or taken out of service.
+Failing a probe would distort the experiment's result. Failing a health check could get a server restarted or taken out
+of service.
 """
 _GRPC_HEALTH: Final = b"/grpc.health."
 
 
 class _EndpointBucket:
-    """An endpoint's credit toward its next participant.
+    """An endpoint's credit toward its next participant, and its unused trial tokens.
 
-    The credit is kept across assignments, because a rarely used endpoint earns too little during one of them.
+    The credit is kept across assignments, because a rarely used endpoint may earn less than one unit per assignment.
     """
 
     __slots__ = ("credit", "queue_position", "required_credit", "share", "tokens")
 
     def __init__(self) -> None:
         self.share = 0.0
-        """The fraction of the endpoint's requests that should take part, which is the credit that each request earns.
-        """
+        """The fraction of the endpoint's requests that should take part. Each request earns this much credit."""
         self.tokens: deque[TrialToken] = deque()
         self.credit = 0.0
         """The unspent credit that the endpoint's requests have earned. One participant costs 1."""
         self.required_credit = 0.0
         """The randomized credit at which the next participant is due, or 0 if it has not been chosen yet."""
         self.queue_position = 0.0
-        """The shared credit at which the endpoint's turn comes, or 0 if it is not waiting."""
+        """The endpoint's position in the queue for shared credit, or 0 if the endpoint is not waiting.
+
+        The endpoint's turn comes when the total shared credit ever earned reaches this value.
+        """
 
 
 class ParticipantSelector:
-    """A two-level token bucket that selects the participants among the entry's requests.
+    """A two-level rate limiter that selects the participants among the entry's requests.
 
-    Each request earns credit for its endpoint, and for all endpoints together. A request takes part when both levels
-    have earned a whole participant. Endpoints queue for the shared credit, so that a busy one cannot take all of it.
+    Each request earns credit for its own endpoint, and also *shared credit*, which all endpoints draw on. A request
+    takes part when one unit of each kind is available. Endpoints queue for the shared credit, so that a busy endpoint
+    cannot take all of it.
     """
 
     def __init__(self, customers_share: float, seed: int) -> None:
@@ -111,10 +117,10 @@ class ParticipantSelector:
 
     def replace(self, assignments: Sequence[EndpointAssignment]) -> list[int]:
         """Replace all trial tokens, and return the trial numbers of the old tokens that were not used."""
-        unused: list[int] = []
-        for previous in self._assigned.values():
-            unused += (token.number for token in previous.tokens)
-            previous.tokens.clear()
+        unused_trial_numbers: list[int] = []
+        for old_bucket in self._assigned.values():
+            unused_trial_numbers += (token.number for token in old_bucket.tokens)
+            old_bucket.tokens.clear()
         self._assigned = {}
         self._has_wildcards = any(WILDCARD in assignment.endpoint for assignment in assignments)
         for assignment in assignments:
@@ -124,13 +130,14 @@ class ParticipantSelector:
             bucket.tokens.extend(assignment.tokens)
         while len(self._buckets) > _MAX_REMEMBERED_ENDPOINTS:
             del self._buckets[next(iter(self._buckets))]
-        return unused
+        return unused_trial_numbers
 
     def select(self, name: str) -> TrialToken | None:
         """Count a request to the named endpoint, and return its trial token if it takes part."""
         self._requests += 1
         bucket = self._assigned.get(name)
         if bucket is None and self._has_wildcards:
+            # Use the narrowest wildcard pattern that covers the endpoint and has been assigned.
             bucket = next(filter(None, map(self._assigned.get, endpoint_families(name))), None)
         if bucket is None or not bucket.tokens:
             return None
@@ -139,7 +146,8 @@ class ParticipantSelector:
             return None
         total_credit = self._requests * self._total_share + _EPSILON
         if not bucket.queue_position:
-            # Without jitter, every twentieth request might always be the same step of a cycle that clients repeat.
+            # Randomize the interval between participants. If clients repeat a cycle of requests, a fixed interval could
+            # select the same step of that cycle every time.
             if not bucket.required_credit:
                 bucket.required_credit = 1 + (1 - bucket.share) * self._random()
             if credit + _EPSILON < bucket.required_credit:
@@ -155,7 +163,7 @@ class ParticipantSelector:
 
 
 class _RequestCounts:
-    """The finished requests to one endpoint that had no trial token."""
+    """The counts of one endpoint's finished requests that had no trial token."""
 
     __slots__ = ("failed_or_late", "requests")
 
@@ -202,6 +210,7 @@ class _ParticipantWatcher(ExchangeObserver):
         self._entry = entry
         self.number = number
         self.started_at = now
+        # Requests with injected faults are left out of the proxy's traffic statistics.
         self.excluded_from_stats = excluded_from_stats  # type: ignore[misc]
         self._response_start = b""
         self._capture_limit = 0
@@ -210,7 +219,7 @@ class _ParticipantWatcher(ExchangeObserver):
     def on_response_data(self, exchange: Exchange, data: bytes) -> None:
         if self._response_start:
             self._response_start += data[: self._capture_limit - len(self._response_start)]
-        elif exchange.status:  # An interim response has no status.
+        elif exchange.status:  # The status is not set for an interim (1xx) response, which is skipped.
             self._capture_limit = data.find(b"\r\n\r\n") + 4 + INSPECTED_BODY_BYTES
             self._response_start = data[: self._capture_limit]
             self._chunked = exchange.response is not None and exchange.response.chunked
@@ -243,6 +252,7 @@ class SearchEntry(TrafficFault):
         self.late_seconds = math.inf if exploration.late_ms is None else exploration.late_ms / 1000
         """A response that takes longer than this counts as late."""
         self.error_texts = [text.encode() for text in exploration.error_texts]
+        """The texts that mark a response as failed if they occur in it."""
         self.in_flight: dict[int, _ParticipantWatcher] = {}
         """The unfinished participants, by trial number."""
         self.outcomes: list[TrialOutcome] = []
@@ -250,13 +260,17 @@ class SearchEntry(TrafficFault):
         """The counts of the requests without a token, by endpoint."""
 
     def exchange(self, assignment: Assignment | None, now: float, sent_at: float) -> TrialReport:
-        """Apply a new assignment, if any, and return the entry's part of the report. See `Explore.exchange`."""
-        unused: list[int] = []
+        """Apply a new assignment, if any, and return the entry's part of the report for the leader.
+
+        `sent_at` is the time at which the assignment was sent to this process. Its trial tokens expire a fixed time
+        after that.
+        """
+        unused_trial_numbers: list[int] = []
         if assignment is not None:
-            unused = self._selector.replace(assignment.endpoints)
+            unused_trial_numbers = self._selector.replace(assignment.endpoints)
             self._expires_at = sent_at + limits.TRIAL_LIFETIME
         elif now >= self._expires_at:
-            unused = self._selector.replace(())
+            unused_trial_numbers = self._selector.replace(())
         overdue = [
             participant
             for participant in self.in_flight.values()
@@ -272,7 +286,7 @@ class SearchEntry(TrafficFault):
         oldest_open_trial = min(self.in_flight, default=MAX_INT64)
         return TrialReport(
             outcomes=tuple(outcomes),
-            unused_trial_numbers=tuple(unused),
+            unused_trial_numbers=tuple(unused_trial_numbers),
             endpoints=self._take_non_participants(),
             oldest_open_trial=oldest_open_trial,
         )
@@ -300,7 +314,8 @@ class SearchEntry(TrafficFault):
         if head.upgrade or not head.well_formed or _is_health_check(head):
             return
         endpoint = endpoint_of(head.method, path_of(head))
-        # Once the tokens have expired, the request is counted under "", which has no tokens.
+        # After the tokens have expired, pass "", which matches no endpoint. The request still earns shared credit, but
+        # cannot be selected.
         token = self._selector.select(endpoint if now < self._expires_at else "")
         if token is None:
             request.observer = _NonParticipantWatcher(self, endpoint)

@@ -1,12 +1,12 @@
-"""Injects the faults of an exploration at a proxy behind the entry.
+"""Injects the faults of an exploration at a proxy on the path from a service to one of its dependencies.
 
 An *exploration* is the automatic search for faults that break a service. The faults that it may try are its
-*candidates*, and a *trial* is one request with some of them. The *entry*, the proxy in front of the service, attaches a
-*trial token* to such a request.
+*candidates*, and a *trial* is one request with a chosen set of candidates. The proxy in front of the service attaches a
+*trial token* to such a request. The token holds the trial's number and the indexes of its candidates.
 
-The injector reads the token of each request, and records its trial number for the next report to the cluster's leader.
-It then applies the fault that the token names for this proxy, to that request only. A *toxic* is the state and behavior
-of one fault on one connection.
+The injector reads the token of each request, and records the trial number for the next report to the leader of the
+raftchaos cluster. If the token names a candidate of this proxy, the injector applies that fault to this request only. A
+*toxic* is the state and behavior of one fault on one connection.
 """
 
 from __future__ import annotations
@@ -47,8 +47,8 @@ class TrialInjector(TrafficFault):
             name: The proxy's name.
             faults: The faults of this proxy's candidates, by candidate index.
             codec: The codec of the header that carries tokens.
-            strip_tokens: Whether to hide the tokens from the upstream, which is a third party.
-            max_trials: The maximum number of trial numbers in one report. The oldest are dropped.
+            strip_tokens: Whether to remove the tokens before forwarding, because the upstream is a third party.
+            max_trials: The maximum number of trial numbers in one report. Beyond that, the oldest are dropped.
         """
         super().__init__(ProxyParameters(), 0)
         self._name = name
@@ -60,23 +60,30 @@ class TrialInjector(TrafficFault):
         self.grpc_calls = 0
         """The number of gRPC calls since the last report."""
         self.other_protocols = 0
-        """The number of calls and connections of other protocols that have ended since the last report."""
+        """The amount of finished traffic since the last report that was neither HTTP/1.1 nor gRPC.
+
+        Each non-gRPC HTTP/2 call counts as 1, and so does each closed connection of another protocol.
+        """
         self.open_other_protocols = 0
-        """The number of open connections of other protocols. Each report includes them, since pools keep them open."""
-        # Each hook of a toxic slows down every request on its connection. Sample toxics show which hooks are needed.
-        toxics = [
+        """The number of open connections that carry neither HTTP/1.1 nor HTTP/2.
+
+        Every report counts them, because a connection pool may never close them.
+        """
+        # Each enabled hook slows down every request on a connection. To enable only the necessary hooks, create a
+        # throwaway toxic for each fault and check which hooks it uses.
+        throwaway_toxics = [
             toxic
             for request_faults in faults.values()
             if (toxic := request_faults.http.create_toxic(0, ClientInfo(""), 0.0)) is not None
         ]
-        self.acts_on_responses = any(toxic.acts_on_responses for toxic in toxics)
+        self.acts_on_responses = any(toxic.acts_on_responses for toxic in throwaway_toxics)
         self.may_close = any(
-            toxic.may_close or (toxic.acts_on_responses and toxic.shapes(DOWNSTREAM)) for toxic in toxics
+            toxic.may_close or (toxic.acts_on_responses and toxic.shapes(DOWNSTREAM)) for toxic in throwaway_toxics
         )
         self.directions = [
             direction
             for direction in (UPSTREAM, DOWNSTREAM)
-            if self.may_close or any(toxic.shapes(direction) for toxic in toxics)
+            if self.may_close or any(toxic.shapes(direction) for toxic in throwaway_toxics)
         ]
 
     def take_observation(self) -> ProxyObservation:
@@ -143,9 +150,9 @@ class _TrialInjectorToxic(Toxic):
         self.may_close = injector.may_close  # type: ignore[misc]
         self.acts_on_responses = injector.acts_on_responses  # type: ignore[misc]
         self._toxics: dict[TrafficFault, Toxic | None] = {}  # Each is created on first use.
-        # There is at most one toxic that may close the connection, because its request never completes.
+        # The toxic that may close the connection. One is enough, because the request that it affects never completes.
         self._closing_toxic: Toxic | None = None
-        self._held_until = NEVER  # The time at which a connection that withholds data is closed.
+        self._held_until = NEVER  # The deadline for closing the connection if data is being withheld.
         self._is_other_protocol = False
 
     def _toxic_for(self, fault: TrafficFault, now: float) -> Toxic | None:
@@ -201,22 +208,29 @@ class _TrialInjectorToxic(Toxic):
         return chunks
 
     def eof_due_at(self, direction: int, at: float) -> float:
-        """Close a stalled connection when its client closes. Thousands could otherwise accumulate."""
+        """Return `at`, so that the EOF is not delayed.
+
+        As a side effect, close a stalled connection when its client closes. Otherwise, thousands of stalled connections
+        could accumulate.
+        """
         if direction == UPSTREAM and (self._closing_toxic is not None or self._held_until != NEVER):
             self.close_mode = CloseMode.DISCARD_AND_CLOSE
         return at
 
     def on_eof_queued(self, direction: int, queue: DelayQueue) -> None:
-        """Add `Connection: close` to a delayed response if the upstream has meanwhile closed the connection as idle.
+        """Add `Connection: close` to a delayed response if the upstream closed the idle connection during the delay.
 
-        Otherwise the client would send its next request before it sees the end of the connection, and that request
-        would fail although nothing was down.
+        Otherwise, the client would send its next request before it sees the end of the connection. That request would
+        fail even though the upstream is available.
         """
         _, _, exchange = queue.chunks[-1]
         if direction == UPSTREAM or exchange is None or exchange.trial_toxic is None:
             return
-        index, data = next((index, data) for index, (_, data, owner) in enumerate(queue.chunks) if owner is exchange)
-        response = exchange.response  # This is None if the response arrived in one piece.
+        index, data = next(
+            (index, data) for index, (_, data, chunk_exchange) in enumerate(queue.chunks) if chunk_exchange is exchange
+        )
+        # This is None if the whole response arrived in one piece, because its head is then not parsed.
+        response = exchange.response
         starts_with_head = (
             match_complete_response(data) if response is None else response.well_formed and data == response.fields
         )

@@ -22,7 +22,7 @@ _SLICE_SECONDS = 0.01
 """The time that one slice occupies the link. Short slices keep the flow even."""
 _MIN_SLICE_BYTES = 256
 _MIN_COUNTED_DELAY_SECONDS = 0.001
-"""Data that is delayed by less than this has not reached the limit, and is not counted as affected."""
+"""The minimum delay at which data counts as affected. A shorter delay means that traffic is below the rate limit."""
 _WINDOW_SECONDS = 0.5
 """The buffer holds this many seconds of traffic, enough to keep the flow steady when a timer fires late."""
 
@@ -50,7 +50,8 @@ class BandwidthToxic(ConnectionToxic["Bandwidth"]):
         chunks: TimedChunks = []
         for start in range(0, len(data), fault.slice_bytes):
             piece = data[start : start + fault.slice_bytes] if len(data) > fault.slice_bytes else data
-            free_at += len(piece) / fault.bytes_per_second  # The time at which its last byte arrives.
+            # The time at which the slice's last byte has crossed the link.
+            free_at += len(piece) / fault.bytes_per_second
             chunks.append((free_at, piece))
         self._link_free_at[direction] = free_at
         if free_at - at >= _MIN_COUNTED_DELAY_SECONDS:
@@ -63,7 +64,8 @@ class Bandwidth(ConnectionFault):
 
     type: ClassVar[str] = "bandwidth"
     event_type: ClassVar[str] = SHAPED
-    event_counter: ClassVar[str] = "connections"  # The default counter holds bytes, not events.
+    # Events are counted as connections, because the default counter (`touched`) counts bytes for this fault.
+    event_counter: ClassVar[str] = "connections"
 
     def __init__(self, parameters: BandwidthParameters, seed: int) -> None:
         super().__init__(parameters, seed)

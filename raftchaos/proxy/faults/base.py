@@ -1,16 +1,16 @@
 """The base classes for the common kinds of proxy faults.
 
-Each fault is a `TrafficFault`, which selects traffic, and creates a `Toxic`, which holds its state on one connection.
+Each fault is a `TrafficFault`. It selects traffic, and creates a `Toxic` to hold its state on each connection.
 Connections are numbered from the moment of injection. Random decisions are hashes of the seed and the connection
 number, so they are reproducible.
 
 - A `ConnectionFault` affects whole connections, regardless of their protocol.
 - An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
 - A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
-- A `StatementFault` is a `RefusingFault` for SQL, which classifies statements with regular expressions.
+- A `StatementFault` is a `RefusingFault` for SQL. It classifies statements with regular expressions.
 
 A fault's *effect* is a set of named counters that report what it has done. An *exchange* is an HTTP request with its
-response.
+response. DOWNSTREAM is the direction from the service to the client.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _BODY_SPECIFIC_HEADERS: Final = (
     b"ETag",
     b"Content-Range",
 )
-"""The headers that describe a particular body, and become wrong when it is replaced."""
+"""The headers that describe a particular body. They become wrong when the body is replaced."""
 
 _SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
 """An SQL comment. An unterminated comment extends to the end of the text, which avoids rescanning at each `/*`."""
@@ -103,14 +103,14 @@ class HttpFault(TrafficFault):
         self.sends_name_header = getattr(parameters, "name_fault", False)
 
     def add_name_header(self, head: MutableHead) -> None:
-        """Add the header that names this fault to a response, if the parameter `nameFault` is set."""
+        """If the parameter `nameFault` is set, add a response header that identifies this fault."""
         if self.sends_name_header:
             head.add(FAULT_NAME_HEADER, self.type.encode())
 
     def encode_response(
         self, status: int, body: bytes, request: RequestHead, *header_lines: str, content_type: str = PLAIN_TEXT
     ) -> bytes:
-        """Return a complete HTTP/1.1 response. It keeps the connection alive if the request asked for that.
+        """Return a complete HTTP/1.1 response. Its `Connection` header is "keep-alive" if the request asked for that.
 
         Args:
             header_lines: Additional headers, each as "Name: value".
@@ -175,9 +175,12 @@ class EditSpec(NamedTuple):
     keep_events: int | None = None
     """The number of server-sent events to deliver before `keep_bytes` starts counting."""
     close_mode: CloseMode | None = None
-    """The way to close the connection after truncating the body. If None, the message appears to be complete."""
+    """The way to close the connection after truncating the body.
+
+    If None, the connection stays open, and the truncated message is framed as if it were complete.
+    """
     corrupt_rate: float | None = None
-    """The share of body bytes to corrupt. The first byte is always corrupted."""
+    """The share of body bytes to corrupt, or None for no corruption. If set, the first byte is always corrupted."""
 
 
 class SpecifiedEdit(Edit):
@@ -190,7 +193,7 @@ class SpecifiedEdit(Edit):
         self._spec = spec
         self._counter = "responses" if direction == DOWNSTREAM else "requests"
         self._has_changed = False
-        # The start of a body that is being replaced: just enough to detect whether the new body differs.
+        # The first bytes of the original body. Just enough are kept to detect whether the replacement differs.
         self._original_prefix = b""
         self._bytes_left = sys.maxsize if spec.keep_bytes is None else spec.keep_bytes
         self._events = EventCountdown(spec.keep_events or 0)
@@ -201,8 +204,8 @@ class SpecifiedEdit(Edit):
         spec = self._spec
         if spec.status is not None:
             start_line = f"HTTP/1.1 {spec.status} {reason_phrase(spec.status)}".encode("ascii")
-            status_code = slice(len("HTTP/1.1 "), len("HTTP/1.1 200"))
-            self._record_change(start_line[status_code] != head.start_line[status_code])
+            status_code_slice = slice(len("HTTP/1.1 "), len("HTTP/1.1 200"))
+            self._record_change(start_line[status_code_slice] != head.start_line[status_code_slice])
             head.start_line = start_line
         for name in spec.remove_headers:
             self._record_change(head.remove(name))
@@ -221,6 +224,7 @@ class SpecifiedEdit(Edit):
             self._toxic.fault.skip_by_probability()  # An unchanged message is counted like an unselected one.
 
     def body_prefix(self) -> bytes:
+        """Return the replacement body, if any. It is sent first, and `edit_body` then drops the original body."""
         return self._truncate_and_corrupt(self._spec.body or b"")
 
     def edit_body(self, data: bytes) -> bytes:
@@ -234,10 +238,11 @@ class SpecifiedEdit(Edit):
     def on_body_end(self) -> None:
         self._record_change(self._original_prefix != (self._spec.body or b""))
         if self.reads_body and not self._has_changed:
+            # An unchanged message is counted like an unselected one.
             self._toxic.fault.skip_by_probability()
 
     def _truncate_and_corrupt(self, data: bytes) -> bytes:
-        """Return the part of a piece of the body to deliver, corrupted if the spec asks for that."""
+        """Truncate and corrupt the next piece of the body as the spec requires, and return the result."""
         spec = self._spec
         is_reverted = self._toxic.is_reverted
         event_bytes = self._events.consume(data)
@@ -320,6 +325,7 @@ class RefusingToxic(Toxic):
         self.protocol = fault.protocol
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
+        # The counter `skipped_<protocol>` does not apply to the protocol that this fault acts on.
         if kind != f"skipped_{self.protocol}":
             self._fault.effect.add(kind, count)
 
@@ -335,7 +341,7 @@ class RefusingToxic(Toxic):
         return reply
 
     def override_state_query(self, request: Any) -> Any:
-        # If only a random share of the requests fails, no server state explains that, so report the real state.
+        # No real server state makes only a random share of the requests fail. In that case, report the real state.
         return self._fault.override_state_query(request) if self._fault.probability == 1 else None
 
 
@@ -354,7 +360,10 @@ class RefusingFault(TrafficFault):
         """Return the name of the effect counter under which a refusal of this request is counted."""
 
     def override_state_query(self, request: Any) -> Any:
-        """Return the data that makes a status query report the imitated state; see `Toxic.override_state_query`."""
+        """Return the data with which to answer a state query, such as Redis' INFO, or None to keep the real answer.
+
+        The answer should describe the imitated state, so that it is consistent with the errors.
+        """
         return None
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
@@ -374,7 +383,7 @@ class StatementFault(RefusingFault):
         self._query_globs = [Glob(pattern) for pattern in patterns]
         self._refuses_commits = any(pattern.startswith("commit") for pattern in patterns)
         self.has_query_matcher = bool(patterns)
-        """Whether `match.query` selects the statements. If so, status queries still report the server's real state."""
+        """Whether `match.query` selects the statements. If so, state queries report the server's real state."""
 
     def command_to_refuse(self, statement: str, *, include_reads: bool = False) -> str | None:
         """Return the SQL command, such as "UPDATE", if the statement should be refused, and otherwise None.

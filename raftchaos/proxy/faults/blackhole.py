@@ -45,12 +45,14 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
         return [(NEVER, data)]
 
     def eof_due_at(self, direction: int, at: float) -> float:
+        """Return when to forward the end of the stream (EOF). In an affected direction, the EOF is held back too."""
         if direction not in self.fault.directions:
             return at
         self._count_connection()
         return NEVER
 
     def on_wake(self, now: float) -> None:
+        """Close the connection, because `close_after_seconds` have passed."""
         self.wake_at = NEVER
         self._count_connection()
         self.fault.effect.add("closed")
@@ -69,28 +71,33 @@ class BlackholeToxic(ConnectionToxic["Blackhole"]):
 
 
 class DroppingBlackholeToxic(BlackholeToxic):
-    """Discards the data of one connection, and optionally closes it after a period without data."""
+    """Discards the data of one connection, and optionally closes the connection after a period without data."""
 
     __slots__ = ()
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Count the data and discard it, and restart the timer that closes the connection."""
+        # This call only updates the counters.
         super().shape(direction, exchange, at, data)
         if self.fault.close_after_seconds:
             self.wake_at = at + self.fault.close_after_seconds
         return []
 
     def eof_due_at(self, direction: int, at: float) -> float:
+        """Forward the end of the stream (EOF) without delay, and cancel the timer that closes the connection."""
         self.wake_at = NEVER
         return at
 
     def on_wake(self, now: float) -> None:
         super().on_wake(now)
-        # Instead of closing at once, end the streams so that data which has already passed this toxic is delivered.
+        # The base class sets `close_mode`, which closes the connection at once. Set `cut_mode` instead, which first
+        # delivers the data that has already passed this toxic.
         self.cut_mode = CloseMode.CLOSE
         self.close_mode = None
 
     def on_revert(self, now: float) -> None:
         super().on_revert(now)
+        # As in `on_wake`, replace an immediate close by one that first delivers the data that has passed this toxic.
         self.cut_mode = None if self.close_mode is None else CloseMode.CLOSE
         self.close_mode = None
 
@@ -108,6 +115,7 @@ class Blackhole(ConnectionFault):
         self.directions = DIRECTIONS[parameters.direction]
 
     def on_replaced(self) -> None:
+        """Keep the connections open when another fault replaces this one. Only a real revert may close them."""
         self.closes_on_revert = False
 
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> BlackholeToxic:

@@ -1,4 +1,4 @@
-"""The `connection_limit` fault, which resets new connections while `maxConnections` are open.
+"""The `connection_limit` fault, which resets new connections while `maxConnections` or more connections are open.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
 """
@@ -21,6 +21,7 @@ class ConnectionLimitToxic(ConnectionToxic["ConnectionLimit"]):
     may_close: ClassVar[bool] = True
 
     def on_close(self) -> None:
+        # `close_mode` is set only for rejected connections.
         if self.close_mode is None:
             self.fault.open_connections -= 1
 
@@ -37,6 +38,7 @@ class ConnectionLimit(ConnectionFault):
 
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionLimitToxic:
         toxic = ConnectionLimitToxic(self, connection_number)
+        # A connection that was open before the fault was injected counts toward the limit, but is never rejected.
         if client.is_new and self.open_connections >= self._max_connections:
             self.effect.add_affected("connections")
             toxic.close_mode = CloseMode.RESET

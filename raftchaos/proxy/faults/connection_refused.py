@@ -1,8 +1,8 @@
 """The `connection_refused` fault, which makes a proxy refuse new connections.
 
-The kernel does not report the connections that it refuses at a closed port, so they could not be counted. The proxy's
-listener therefore accepts and resets the first connections, like a server that is shutting down. Once those resets
-prove that clients are connecting, the listener closes the port.
+If the proxy simply closed its port, the refused connections could not be counted, because the kernel does not report
+them. The proxy's listener therefore accepts and resets the first connections, like a server that is shutting down. Once
+those resets prove that clients are connecting, the listener closes the port.
 
 If the fault selects only some connections, the port must stay open. Each selected connection is then reset by a
 *toxic*, the object that applies a fault to one connection.
@@ -41,10 +41,13 @@ class ConnectionRefused(ConnectionFault):
         self.refuses_all = self.probability == 1 and self.sample is None and parameters.match is None
         """Whether the fault applies to all connections. If so, the listener refuses them and no toxic is needed."""
         self.may_close_port = parameters.close_immediately
-        """Whether the listener may close the port: after the first reset, or at once if `close_immediately` is set."""
+        """Whether the listener is now allowed to close the port, provided that `refuses_all` is true.
+
+        This becomes true after the first reset. If `close_immediately` is set, it is true from the start.
+        """
 
     def record_resets(self, count: int) -> None:
-        """Record that `count` connections were reset."""
+        """Record that `count` connections were reset, and allow the listener to close the port."""
         self.may_close_port = True
         self.effect.add_affected("connections", count)
 

@@ -1,6 +1,6 @@
-"""The `corrupt` fault, which changes random bytes or drops the second half of random bursts.
+"""The `corrupt` fault, which changes random bytes, or drops the second half of randomly chosen bursts.
 
-A *burst* is the data that one read from the socket returned.
+A *burst* is the data returned by one read from the socket.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
 *effect* is a set of named counters that report what it has done.
@@ -25,6 +25,7 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
     def __init__(self, fault: Corrupt, connection_number: int) -> None:
         super().__init__(fault, connection_number)
         self._burst_count = 0
+        # There is one corruptor for each direction: 0 is upstream, and 1 is downstream.
         self._corruptors = [
             ByteCorruptor(fault.rate, fault.mode, fault.seed, connection_number, direction) for direction in (0, 1)
         ]
@@ -33,6 +34,7 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
         return direction in self.fault.directions
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        """Return the corrupted or truncated data. Its send time stays `at`, so it is not delayed."""
         self._burst_count += 1
         fault = self.fault
         if fault.mode == "truncation":
@@ -48,10 +50,14 @@ class CorruptToxic(ConnectionToxic["Corrupt"]):
 
 
 class Corrupt(ConnectionFault):
-    """Corrupts data regardless of its protocol. `rate` is the share of bytes or, for truncation, of bursts."""
+    """Corrupts data regardless of its protocol.
+
+    `rate` is the share of bytes that are changed. In the mode "truncation", it is the share of bursts that are cut.
+    """
 
     type: ClassVar[str] = "corrupt"
-    event_counter: ClassVar[str] = "connections"  # The default counter holds bytes, not events.
+    # Events are counted as connections, because the default counter (`touched`) counts bytes for this fault.
+    event_counter: ClassVar[str] = "connections"
 
     def __init__(self, parameters: CorruptParameters, seed: int) -> None:
         super().__init__(parameters, seed)

@@ -1,16 +1,19 @@
 """The `explore` fault, with which a proxy takes part in an exploration.
 
 An *exploration* is an automatic search for sets of faults that break a service. The faults that it may choose from are
-its *candidates*. A *trial* is one request with a chosen set of candidates, which a *trial token* in a request header
-names. Every few seconds, the cluster's leader sends an *assignment* with the trials to run next, and receives a report
-of their outcomes.
+its *candidates*. A *trial* is one request with a chosen set of candidates. A *trial token* in a request header names
+those candidates. Every few seconds, the leader of the raftchaos cluster sends an *assignment* with the trials to run
+next, and receives a report of their outcomes.
 
 This fault consists of up to three parts:
 
 - The *entry* runs on the proxy in front of the service. It adds trial tokens to requests.
 - The *injector* runs on each proxy that has candidates. It applies the faults that a token names.
 - A *global fault* is a candidate that cannot be limited to single requests, and therefore affects all traffic. It is
-  active while an unexpired assignment names it.
+  active while an unexpired assignment names it. The field `everybody` is true for such a candidate.
+
+If `look_only` is set, the exploration is a dry run: it observes the traffic and injects no faults. A fault's *effect*
+is a set of named counters that report what the fault has done.
 """
 
 from __future__ import annotations
@@ -32,13 +35,17 @@ from raftchaos.proxy.explore.ingress import SearchEntry
 from raftchaos.proxy.explore.injector import TrialInjector
 
 _MAX_TRIALS_PER_REPORT: Final = limits.MAX_CONTROL_FRAME_BYTES // 16
-"""The limit for all proxies together. At up to 9 bytes per trial, a report fits into one control message."""
+"""The maximum number of trials in one report, for all proxies together.
+
+A trial takes up to 9 bytes. Allowing 16 bytes for each ensures that the report fits into one message to the main
+process.
+"""
 
 F = TypeVar("F", bound=TrafficFault)
 
 
 class Explore(TrafficFault):
-    """A composite fault that delegates to its parts. All parts count their actions in its `effect`."""
+    """A composite fault that delegates to its parts. All parts count their actions in the composite's `effect`."""
 
     type: ClassVar[str] = "explore"
 
@@ -51,11 +58,12 @@ class Explore(TrafficFault):
         self._candidate_effects: dict[int, CandidateEffect] = {}
         self._global_fault: int | None = None  # The index of the candidate that is the global fault.
         self._expires_at = 0.0  # The global fault expires at this time.
-        # This is empty unless the global fault belongs to this proxy.
+        # The ordinary faults that implement the global fault. The list is empty if that fault targets another proxy.
         self._global_fault_parts: list[TrafficFault] = []
 
     def bind_to_proxy(self, proxy: ProxySpec) -> None:
         exploration = self._exploration
+        # If several proxies front the servers of one clustered service, the exploration uses that cluster's name.
         proxy_name = proxy.name if proxy.cluster is None else proxy.cluster.name
         codec = TrialHeaderCodec(exploration.header, self.seed)
         if proxy_name == exploration.entry:
@@ -67,7 +75,8 @@ class Explore(TrafficFault):
             return
         for candidate in local_candidates.values():
             if candidate.everybody:
-                # Build the faults once now, so that an invalid candidate is rejected before it is activated.
+                # Build the faults and discard them, so that an invalid candidate is rejected now rather than on
+                # activation.
                 build_global_faults(candidate, self.seed)
         self._candidate_effects = {index: CandidateEffect(index, self.effect) for index in local_candidates}
         faults = {
@@ -75,6 +84,7 @@ class Explore(TrafficFault):
             for index, candidate in local_candidates.items()
             if not (candidate.everybody or exploration.look_only)
         }
+        # An HTTPS upstream behind the entry is assumed to be a third party, which should not see the trial tokens.
         is_third_party = proxy.upstream.startswith("https://") and self._entry is None
         max_trials = _MAX_TRIALS_PER_REPORT // len({candidate.proxy for candidate in exploration.candidates})
         self._injector = self._with_effect(
@@ -102,18 +112,19 @@ class Explore(TrafficFault):
         Args:
             assignment: The leader's new assignment, or None to keep the current one.
             now: The current time.
-            sent_at: When the main process sent the assignment. The assignment's lifetime starts then, even if this
-                process has been frozen in between.
+            sent_at: The time at which the main process of raftchaos passed the assignment to this process. The
+                assignment's lifetime starts then, even if this process was suspended before it could read the
+                assignment.
         """
-        previous_fault = self._global_fault if now < self._expires_at else None
+        previous_fault_index = self._global_fault if now < self._expires_at else None
         if assignment is not None:
-            self._set_global_fault(assignment.global_fault, previous_fault)
+            self._set_global_fault(assignment.global_fault, previous_fault_index)
             self._expires_at = sent_at + limits.TRIAL_LIFETIME
         report = TrialReport() if self._entry is None else self._entry.exchange(assignment, now, sent_at)
         proxy_observations = () if self._injector is None else (self._injector.take_observation(),)
         injection_counts = tuple(filter(None, map(CandidateEffect.take_counts, self._candidate_effects.values())))
         return structs.replace(
-            report, proxies=proxy_observations, injection_counts=injection_counts, global_fault=previous_fault
+            report, proxies=proxy_observations, injection_counts=injection_counts, global_fault=previous_fault_index
         )
 
     def _set_global_fault(self, index: int | None, previous_index: int | None) -> None:
@@ -129,4 +140,5 @@ class Explore(TrafficFault):
             self._global_fault_parts = [self._with_effect(fault, self._candidate_effects[index]) for fault in faults]
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        """Return None, because only the parts from `active_parts` are attached to connections."""
         return None

@@ -1,6 +1,6 @@
 """The `grpc` fault, which fails gRPC calls with a status, aborts them after some messages, or delays them.
 
-It acts on HTTP/2 that is unencrypted or whose TLS the proxy terminates.
+It needs to read the HTTP/2 traffic, so either the connection must be unencrypted or the proxy must terminate TLS.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. The fault's
 *effect* is a set of named counters that report what it has done.
@@ -26,11 +26,13 @@ class GrpcAction(StreamAction):
 
     def __init__(self, toxic: GrpcToxic, call_id: tuple[int, int]) -> None:
         fault = toxic.fault
-        only_replies = fault.action == "status" and not fault.delays
-        super().__init__(() if only_replies else fault.directions)
+        replies_immediately = fault.action == "status" and not fault.delays
+        # The base class takes the directions whose messages are counted or delayed. An immediate reply needs none.
+        super().__init__(() if replies_immediately else fault.directions)
         self._toxic = toxic
         self._call_id = call_id
-        self._last_counted_message = [-1, -1]  # The index of the last counted message in each direction.
+        # For each direction, the index of the last message that was counted as delayed. This prevents double counting.
+        self._last_counted_message = [-1, -1]
         self.replies_locally = fault.action == "status"
         self.delays_messages = fault.delays
         self.truncate_after_messages = fault.after_messages if fault.action == "abort" else 0
@@ -94,6 +96,7 @@ class Grpc(HttpFault):
         super().__init__(parameters, seed)
         self.action = parameters.action
         self.delays = self.action == "delay" or (self.action == "status" and bool(parameters.delay_ms))
+        """Whether the fault delays messages. The action "status" does so only if `delay_ms` is set."""
         self.after_messages = parameters.after_messages
         self._delay_seconds = (DEFAULT_DELAY_MS if parameters.delay_ms is None else parameters.delay_ms) / 1000
         self._jitter_seconds = parameters.jitter_ms / 1000
@@ -101,9 +104,11 @@ class Grpc(HttpFault):
         self.fault_name_headers: HeaderList = (
             [(FAULT_NAME_HEADER.lower(), self.type.encode())] if self.sends_name_header else []
         )
+        """The response headers that identify this fault. The list is empty unless the parameter `nameFault` is set."""
         default_status = None if self.action == "abort" else "UNAVAILABLE"
         status = parameters.status or default_status
         self.trailers = None if status is None else self._status_trailers(status, parameters.message)
+        """The trailers with which to end a call, or None to reset the call's stream instead."""
 
     def _status_trailers(self, status: str | int, message: str) -> HeaderList:
         return [

@@ -1,7 +1,7 @@
 """The `http_abort` fault, which delivers only the beginning of a response.
 
-After that beginning, the connection is reset or closed, the response stalls, or the response ends as if it were
-complete.
+The parameter `ending` decides what happens next: the connection is reset or closed, the response stalls, or the
+response ends as if it were complete.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
 a request with its response.
@@ -27,7 +27,8 @@ _CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CL
 class StallToxic(ResponseEditToxic):
     """Holds back the rest of a response until the fault is reverted.
 
-    It uses `edit` only to select a response. The response itself passes unedited, and `shape` delays its tail.
+    The toxic uses `edit` only to select a response, and does not change that response. `shape` then forwards the
+    beginning of the response and holds back the rest.
     """
 
     __slots__ = ("_bytes_left", "_events", "_is_stalled", "_selected_exchange")
@@ -42,8 +43,8 @@ class StallToxic(ResponseEditToxic):
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         if super().edit(direction, exchange, now) is not None:
             self._selected_exchange = exchange.number
-            # A server-sent event ends with an empty line. So does the response head, which therefore counts as an
-            # event.
+            # `EventCountdown` counts server-sent events by the empty line that ends each. The response head also ends
+            # with an empty line, so add 1 for the head.
             self._events = EventCountdown(1 + (self.fault.edit_spec.keep_events or 0))
             self._bytes_left = self.fault.edit_spec.keep_bytes or 0
         return None
@@ -85,6 +86,10 @@ class HttpAbort(HttpEditFault):
         self._stalls = parameters.ending == "stall"
 
     def applies_to(self, response: ResponseHead) -> bool:
+        """Return whether the fault can truncate this response.
+
+        Truncating after a number of events requires a stream of server-sent events without a declared length.
+        """
         return self.edit_spec.keep_events is None or (is_event_stream(response) and response.length is None)
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
