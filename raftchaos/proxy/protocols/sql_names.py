@@ -27,6 +27,7 @@ _VERBS_WITHOUT_TABLE: Final = frozenset(
     b" savepoint set show start table unlisten unlock use vacuum values xa".split()
 )
 _MODIFIERS: Final = frozenset((b"only", b"table", b"tables", b"ignore", b"low_priority", b"lateral"))
+"""The keywords that are skipped where a table's name is expected."""
 _IGNORED_TEXT: Final = {
     False: re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|(?:'|\$(?!\d)).*", re.DOTALL),
     True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
@@ -34,7 +35,8 @@ _IGNORED_TEXT: Final = {
 """Patterns for comments and for everything from the first literal onward. The key is True for MySQL's syntax."""
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
-_LONG_NUMBER: Final = re.compile(rb"\d{3,}")  # Such a number usually identifies a partition or a tenant.
+_LONG_NUMBER: Final = re.compile(rb"\d{3,}")
+"""Long numbers in a table's name usually identify a partition or a tenant, so they are replaced by `N`."""
 
 
 def statement_name(statement: bytes, *, mysql: bool = False) -> str:
@@ -44,7 +46,8 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
         statement: The SQL text. The first part of a long statement is enough.
         mysql: Whether to use MySQL's syntax for comments and literals.
     """
-    # Statements that differ only in the values they compare share this prefix, and thus one cache entry.
+    # Start with the text before the first "=", so that statements that differ only in the compared values share one
+    # cache entry. If that text does not name a table, parse the whole statement.
     name = _parse_name(statement.partition(b"=")[0], mysql)
     has_table = " " in name
     return name if has_table else _parse_name(statement, mysql)

@@ -1,10 +1,13 @@
 """The I/O layer of the proxy process: the sockets and timers that drive the sans-I/O engines.
 
-The *data plane* contains proxies, a *proxy* contains connections, and a *connection* has two *endpoints* (the client's
-socket and the service's) and one engine. Data goes through the engine unless a shortcut applies: a *fast path* for
-small messages, or a *splice* inside the kernel for bulk transfers.
+An *engine* is the state machine of one connection, and does no I/O itself. The *data plane* contains proxies, and a
+*proxy* contains connections. A *connection* has one engine and two *endpoints*: the client's socket and the service's
+socket. Data goes through the engine unless a shortcut applies: a *fast path* for small messages, or a *splice* inside
+the kernel for bulk transfers.
 
-From the outside in:
+A *lease* is a deadline that the main process of raftchaos keeps extending. Faults are reverted when it expires.
+
+The modules, starting with the highest level:
 
 - `data_plane` is the root object, with the timers for leases, pulses (faults that switch on and off) and statistics.
 - `fault_table` records which faults are active, under which lease, and what they have done.
@@ -16,7 +19,4 @@ From the outside in:
 - `fast_path` and `splice` are the two shortcuts.
 - `cluster_endpoints` gives each server of a Redis or Kafka cluster its own proxy port.
 - `timers` provides sub-millisecond timers for all connections.
-
-An *engine* is the state machine of one connection, and does no I/O itself. A *lease* is a deadline that the main
-process keeps extending; faults are reverted when it expires.
 """

@@ -1,8 +1,9 @@
-"""Keeps the clients of a Redis or Kafka cluster behind proxies.
+"""Makes the clients of a Redis or Kafka cluster reach every server through a proxy.
 
-The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. A proxy
-for a cluster therefore has *spare ports*, each of which is a proxy of its own. `ClusterPortMap` assigns a spare port to
-each announced server, and stores the assignment in a file so that it survives a restart of the proxy process.
+The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. Besides
+the *bootstrap proxy*, to which clients connect first, a cluster therefore has *spare ports*, each of which is a proxy
+of its own. `ClusterPortMap` assigns a spare port to each announced server. It stores the assignment in a file, so that
+the assignment survives a restart of the proxy process.
 
 `AddressRewritingLayer` wraps the socket to a server, and replaces the addresses in the server's responses.
 """
@@ -49,12 +50,15 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class ClusterPortMap:
-    """The assignment of one cluster's servers to spare ports. It is permanent, because clients cache addresses."""
+    """The assignment of one cluster's servers to spare ports.
+
+    A server's port never changes, because clients cache addresses.
+    """
 
     def __init__(self, spec: ClusterSpec, servers: Iterable[str] = ()) -> None:
         self.spec = spec
         self._host, self._ports = parse_port_range(spec.ports)
-        self._first_host, self._first_port = parse_address(spec.listen)
+        self._bootstrap_host, self._bootstrap_port = parse_address(spec.listen)
         self._port_by_server = {parse_address(server): port for server, port in zip(servers, self._ports, strict=False)}
         self._problems: list[str] = []
         self._is_dirty = False
@@ -87,14 +91,14 @@ class ClusterPortMap:
         return cluster
 
     def server_at(self, number: int) -> HostPort | None:
-        """Return the server behind a spare port, numbered from 1, or None if the port is still unassigned."""
+        """Return the server assigned to the spare port at position `number` (from 1), or None if there is none yet."""
         return list(self._port_by_server)[number - 1] if number <= len(self._port_by_server) else None
 
     def proxy_address(self, server: HostPort, local_ip: str) -> HostPort:
         """Return the address to announce to a client in place of `server`, assigning a port if necessary.
 
-        If the server gets no proxy, its own address is returned. `local_ip` is the address at which the client has
-        reached this machine.
+        `server` is returned unchanged if it is an invalid address, if it already refers to one of the cluster's
+        proxies, or if no spare port is left. `local_ip` is the address at which the client has reached this machine.
         """
         proxy_host = local_ip if is_wildcard(self._host) else self._host
         if server not in self._port_by_server:
@@ -115,9 +119,9 @@ class ClusterPortMap:
         return proxy_host, self._port_by_server[server]
 
     def _is_proxy(self, host: str, port: int, local_ip: str) -> bool:
-        """Return whether an announced address belongs to one of these proxies. Relaying to it would create a loop."""
-        if port == self._first_port:
-            proxy_host = self._first_host
+        """Return whether an address belongs to one of the cluster's proxies, so that relaying to it would loop."""
+        if port == self._bootstrap_port:
+            proxy_host = self._bootstrap_host
         elif port in self._ports:
             proxy_host = self._host
         else:
@@ -130,8 +134,8 @@ class ClusterPortMap:
     async def check_addresses(self, upstream_host: str, addresses: Sequence[AddrInfoType]) -> None:
         """Check that a spare port may relay to the resolved addresses of an announced server.
 
-        Clients can make a server announce any address, which would let them reach services that are private to this
-        machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
+        A malicious client can make a server announce any address, and could thus reach services that are private to
+        this machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
         `upstream_host`, which the administrator has configured, has the same kind of address. Even then, the ports on
         which raftchaos itself listens are forbidden.
 
@@ -190,7 +194,7 @@ class ClusterPortMap:
 
 
 def _local_scope(host: str) -> str | None:
-    """Return "loopback" or "link-local" for an IP address of that kind, and None for any other."""
+    """Return "loopback" for a loopback or wildcard address, "link-local" for a link-local one, and otherwise None."""
     if is_loopback(host) or is_wildcard(host):
         return "loopback"
     return "link-local" if is_link_local(host) else None
@@ -208,7 +212,10 @@ class _TappedTransport:
         self._transport.write(data)
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Report the extra key `rewritten`, which tells the proxy not to use the socket directly."""
+        """Return True for the added key `rewritten`, which tells the proxy not to use the socket directly.
+
+        All other keys are looked up in the wrapped transport.
+        """
         return True if name == "rewritten" else self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:
@@ -216,7 +223,10 @@ class _TappedTransport:
 
 
 class AddressRewritingLayer(asyncio.Protocol):
-    """A layer that rewrites addresses before they reach the *endpoint*, the socket's usual asyncio protocol."""
+    """An asyncio protocol that rewrites the addresses in a server's responses and passes the result to an endpoint.
+
+    The *endpoint* is the asyncio protocol that would otherwise be attached directly to the socket.
+    """
 
     def __init__(self, endpoint: SocketEndpoint, cluster: ClusterPortMap, host: str) -> None:
         """Wrap the endpoint of the socket that leads to the server at `host`."""
@@ -234,13 +244,13 @@ class AddressRewritingLayer(asyncio.Protocol):
         return self._cluster.proxy_address((host or self._host, port), self._local_ip)
 
     def _on_request_data(self, data: bytes) -> None:
-        """Pass the data that is sent to the server to the rewriter. The first byte identifies the protocol."""
+        """Show the rewriter the data that is being sent to the server. The first byte selects the kind of rewriter."""
         if self._awaits_first_request and data:
             self._awaits_first_request = False
             if data.startswith(_TLS_HANDSHAKE_BYTE):
                 self._cluster.report_problem(_TLS_PROBLEM)
             else:
-                # A Kafka request starts with the high byte of its length, and a Redis command with text.
+                # A Kafka request starts with the high byte of its length, which is 0. A Redis command starts with text.
                 rewriter_class = KafkaAddressRewriter if data[0] == 0 else RedisAddressRewriter
                 self._rewriter = rewriter_class(self._map_address, self._cluster.report_problem)
         if self._rewriter is not None:
@@ -262,6 +272,7 @@ class AddressRewritingLayer(asyncio.Protocol):
         if self._rewriter is not None and (buffered_data := self._rewriter.flush()):
             self._endpoint.data_received(buffered_data)
         self._endpoint.eof_received()
+        # Returning True keeps the socket half-open, which TLS does not support.
         return is_raw_transport(self._transport)
 
     def connection_lost(self, exc: Exception | None) -> None:

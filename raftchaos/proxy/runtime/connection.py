@@ -8,8 +8,9 @@ Data takes one of three routes. Small messages usually take a *fast path*, which
 to the engine later (`raftchaos.proxy.runtime.fast_path`). Bulk transfers are *spliced* from socket to socket inside the
 kernel (`raftchaos.proxy.runtime.splice`). Everything else goes through the engine.
 
-UPSTREAM (0) is the direction from the client to the service, and DOWNSTREAM (1) the opposite. An event's `direction`
-identifies the socket from which that direction is read, and `1 - direction` identifies the other socket.
+UPSTREAM (0) is the direction from the client to the service, and DOWNSTREAM (1) the opposite. A direction also
+identifies a socket: `direction` stands for the socket that the data is read from, and `1 - direction` for the socket
+that it is written to.
 """
 
 from __future__ import annotations
@@ -54,7 +55,7 @@ from raftchaos.proxy.tls.pinning import TlsClientKey
 # These bits are reasons to pause reading from a socket. The endpoints and the splicer use the other bits.
 _PAUSED_BY_ENGINE = 2  # The engine has returned a Pause command.
 _PAUSED_WHILE_CONNECTING = 4  # The service is not connected yet.
-_PAUSED_FOR_FAIRNESS = 16  # A fault may be slow on a large read, so other connections get a turn.
+_PAUSED_FOR_FAIRNESS = 16  # Faults can be slow to process a large read, so other connections get a turn.
 
 _LARGE_READ_BYTES = 64 * 1024
 _HTTP2_PREFACE_START = b"PRI"  # The HTTP/2 preface starts with these bytes, and no HTTP/1.1 request does.
@@ -128,17 +129,18 @@ class ProxyConnection:
         self._splicer: ConnectionSplicer | None = None  # It is created at the first large read.
         self._early_data: list[bytes] = []  # Data that the client sent before the service was connected.
         self._connect_task: asyncio.Task[None] | None = None
-        # This is set while the client has received the proxy's certificate but has not sent any data.
+        # The TLS state of a client that has received the proxy's certificate but has not sent data yet, or else None.
         self._silent_tls_client: RejectionDetectingSSLObject | None = None
         self._engine_timer: ScheduledTimer | None = None
         self._fast_path_timer: ScheduledTimer | None = None
-        # While the service is unreachable, a fault may still answer a request. This timer limits the wait for one.
+        # If the service is unreachable, a fault may still answer a request. This timer limits how long the connection
+        # then waits for the client to send a request.
         self._unreachable_timer: asyncio.TimerHandle | None = None
         self.is_closed = False
         self.client_fingerprint: TlsClientKey | None = None
-        """The identity of the client program, if the proxy is learning which clients pin certificates."""
+        """The identity of the client program, if the proxy is detecting which clients pin certificates."""
         self.client_sent_data: bool | None = None
-        """For an `https://` service: True if the client sent data, False if it left without any, and otherwise None."""
+        """Whether the client sent any data. It is None until that is known, and if the service is not `https://`."""
 
     @property
     def is_ended(self) -> bool:
@@ -200,6 +202,7 @@ class ProxyConnection:
             self._stats.bytes_up += len(data)
         else:
             self._stats.bytes_down += len(data)
+        # Without faults, the engine only parses the data (`track`), and the data is forwarded unchanged.
         if transport is not None and engine.is_passive and engine.track(direction, data, now):
             if len(data) < limits.SPLICE_TRIGGER_BYTES or not self._try_splice(direction, data):
                 transport.write(data)
@@ -232,7 +235,10 @@ class ProxyConnection:
             self.execute(self.engine.on_eof(direction, self._owner.now()))
 
     def _on_client_leaving(self) -> bool:
-        """Return whether a TLS client leaves without having sent data, and count that as a certificate rejection."""
+        """Handle the client's EOF or disconnection, and return whether it is a TLS client that never sent data.
+
+        Such a client is counted as having rejected the proxy's certificate.
+        """
         silent_tls_client = self._silent_tls_client
         self._silent_tls_client = None
         if silent_tls_client is None or self.engine.is_ended:
@@ -256,7 +262,7 @@ class ProxyConnection:
             self._endpoints[UPSTREAM].pause(_PAUSED_WHILE_CONNECTING)
 
     def on_disconnected(self, direction: int) -> None:
-        """Handle a socket that was closed by a command of the engine or that broke."""
+        """Handle a socket that has closed, either on the engine's command or because of an error."""
         self._fast_path.catch_up()
         self._endpoints[1 - direction].write_to_opposite = None
         if direction == UPSTREAM:
@@ -277,7 +283,7 @@ class ProxyConnection:
         self.execute(self.engine.on_wake(now))
 
     def set_faults(self, faults: Sequence[TrafficFault], now: float) -> None:
-        """Replace the faults on this connection, and stop splicing if they need to see the data."""
+        """Replace the faults on this connection, and stop splicing if the new faults need to see the data."""
         self._fast_path.catch_up()
         self.execute(self.engine.set_faults(faults, now))
         if not self.engine.may_respond:
@@ -310,13 +316,14 @@ class ProxyConnection:
                 self._set_engine_timer(command.at)
             else:
                 self._execute_control_command(command)
+        # Nothing can be forwarded to an unreachable service, so an attempt to do so ends the connection.
         if self._unreachable_timer and any(
             isinstance(command, Send | Shutdown) and command.direction == UPSTREAM for command in commands
         ):
             self._fail_if_unreachable()
 
     def send(self, direction: int, data: bytes) -> None:
-        """Write data from the fast path to the destination of `direction`, if that socket is still open."""
+        """Write data from the fast path to the destination socket of `direction`, if that socket is still open."""
         transport = self._endpoints[1 - direction].transport
         if transport is not None and not transport.is_closing():
             transport.write(data)
@@ -359,6 +366,7 @@ class ProxyConnection:
         return None if transport is None or transport.is_closing() else transport
 
     def _set_engine_timer(self, at: float) -> None:
+        """Make sure that the engine is woken no later than `at`."""
         timer = self._engine_timer
         if timer is not None:
             if timer.at <= at:
@@ -429,9 +437,10 @@ class ProxyConnection:
                 self._fail_if_unreachable()
 
     def _accept_without_upstream(self, direction: int) -> bool:
-        """Return whether the client's data should be processed although the service is unreachable.
+        """Return whether the service is unreachable and the client's data should be processed anyway.
 
-        A fault may still answer such data. If the result is True, the timer that limits the wait for it is canceled.
+        A fault may still answer such data. If the result is True, the timer that limits the wait for the client's data
+        is canceled.
         """
         if self._unreachable_timer is None or direction != UPSTREAM:
             return False
@@ -444,13 +453,18 @@ class ProxyConnection:
         self._unreachable_timer = None
         if timer is None or self.engine.is_ended:
             return
+        # The timer is already canceled if the engine has received the client's data.
         if not timer.cancelled():
             timer.cancel()
             self._count_unreachable()
         self.execute(self.engine.on_error(DOWNSTREAM, self._owner.now(), CloseMode.CLOSE))
 
     def _count_unreachable(self) -> None:
-        """Count a failed request for an unreachable service, based on whatever the client has already sent."""
+        """Count the failure that an unreachable service causes for the client.
+
+        If the client has sent data, the engine parses it so that its requests are counted. Otherwise, one failure is
+        recorded here, unless the client was waiting for the service's greeting.
+        """
         stats = self._stats
         self._fast_path.catch_up()
         for data in filter(None, self._early_data):

@@ -3,9 +3,9 @@
 `DataPlane` owns the proxies, their shared resources and the table of active faults. It carries out the requests that
 the node's main process sends through the control socket. It also runs three kinds of timer:
 
-- One reverts faults when their *lease* expires. A lease is a deadline that the main process keeps extending.
-- One per proxy switches *pulses*, which are faults that turn on and off repeatedly.
-- One finishes the *traffic bucket*, the statistics of one second.
+- The lease timer reverts faults when their *lease* expires. A lease is a deadline that the main process extends.
+- Each proxy's pulse timer switches its *pulses*, which are faults that turn on and off repeatedly.
+- The bucket timer closes the current *traffic bucket*, which holds the statistics of one second.
 
 A fault's *effect* is a set of named counters that report what it has done.
 """
@@ -41,7 +41,7 @@ from raftchaos.proxy.stats.effects import Effects
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
-"""No more traffic buckets are added to a response of this size, because it could exceed the message size limit."""
+"""Once a response has reached this size, it takes no more traffic buckets: another could exceed the frame limit."""
 
 
 class DataPlane:
@@ -87,15 +87,15 @@ class DataPlane:
         if len(self.proxies) >= limits.MAX_PROXIES:
             sock.close()
             raise UsageError(f"the limit of {limits.MAX_PROXIES} proxies has been reached")
-        shared_clusters = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
+        existing_port_maps = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
         try:
-            cluster = None
+            port_map = None
             if spec.cluster is not None:
-                cluster = next(shared_clusters, None) or await ClusterPortMap.load(spec.cluster)
+                port_map = next(existing_port_maps, None) or await ClusterPortMap.load(spec.cluster)
         except UnsupportedFormat:
             sock.close()
             raise
-        proxy = ProxyServer(spec, sock, self, cluster)
+        proxy = ProxyServer(spec, sock, self, port_map)
         await proxy.start()
         self.proxies[spec.name] = proxy
         return format_address(*sock.getsockname()[:2])
@@ -111,7 +111,7 @@ class DataPlane:
             await proxy.stop()
 
     def extend_lease(self, end: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease to `end`. If it has already expired, its faults end first."""
+        """Extend a lease to `end`. If the lease has already expired, its faults are reverted before it is extended."""
         self.fault_table.extend_lease(end, self.clock.boot(), lease)
         self._schedule_lease_expiry()
 
@@ -143,7 +143,7 @@ class DataPlane:
         of faults. An *assignment* lists the trials for the next few seconds, and a report holds their outcomes.
 
         Args:
-            key_prefix: The part of the faults' keys before the proxy's name.
+            key_prefix: The prefix that selects the faults. A fault's key has the form `<key_prefix>@<proxy name>`.
             assignment: The new assignment, or None to keep the current one.
             sent_at: The time at which the main process sent the assignment.
         """
@@ -157,9 +157,10 @@ class DataPlane:
         return merge_reports(reports)
 
     def _apply_global_fault(self, name: str, now: float) -> None:
-        """Update a proxy after an assignment, which may have started or ended a fault that affects all its traffic.
+        """Update the proxy `name` after an assignment, which may have started or ended a global fault.
 
-        Such a change is rare, and the proxy's connections are updated only if there is one.
+        A *global fault* affects all traffic of the proxy. Such faults rarely change, so the proxy's connections are
+        updated only if its list of faults has changed.
         """
         if self.proxies[name].injected_faults != self.fault_table.faults_on(name, now):
             self._on_faults_changed(name)
@@ -173,7 +174,7 @@ class DataPlane:
     def take_buckets(self) -> tuple[list[bytes], int]:
         """Remove as many of the oldest traffic buckets as fit into one response.
 
-        Return them with the number of buckets that were dropped since the last call.
+        Return these buckets, and the number of buckets lost since the last call because the queue was full.
         """
         buckets: list[bytes] = []
         total_bytes = 0
@@ -221,7 +222,7 @@ class DataPlane:
     def _on_faults_changed(self, name: str) -> None:
         proxy = self.proxies.get(name)
         if proxy is not None:
-            # Read the clock only once, so that no pulse can switch between two readings.
+            # Use the same time for both calls. Otherwise, a pulse that switches between them would be missed.
             now = self.clock.boot()
             proxy.set_faults(self.fault_table.faults_on(name, now))
             self._schedule_pulse(name, now)
@@ -240,7 +241,8 @@ class DataPlane:
     def _schedule_lease_expiry(self) -> None:
         """Revert expired faults, and set the timer for the next expiry.
 
-        The event loop's timers do not count the time of a system suspend, so each call reads the clock again.
+        The event loop's timers stop while the system is suspended, but leases keep running. Each call therefore reads
+        the boot clock to determine which leases have expired.
         """
         if self._lease_timer is not None:
             self._lease_timer.cancel()

@@ -1,8 +1,11 @@
 """The two endpoints of a proxied connection: asyncio protocols for the client's socket and the service's socket.
 
 An endpoint first offers its data to the *fast path*, a shortcut for small messages that no fault affects. If the fast
-path accepts the data, the endpoint writes it directly to the opposite socket. Everything else is reported to the
-connection.
+path accepts the data, the endpoint writes it directly to the opposite socket. All other data and events are reported to
+the connection, which implements `EndpointHandler`.
+
+A *direction* is one of the two data streams: from the client to the service, or the reverse. Each endpoint reads one
+direction.
 
 An endpoint also applies backpressure: reading is paused while at least one *pause reason*, a bit in a mask, is set.
 """
@@ -24,13 +27,16 @@ from raftchaos.subprocesses.sandbox import SANDBOX_UID
 PAUSED_BY_WRITE_BUFFER: Final = 1
 """The pause reason for a full write buffer at the opposite socket."""
 PAUSED_BY_UNREAD_RESPONSES: Final = 8
-"""The pause reason for a client that does not read the responses that a fault sends it."""
+"""The pause reason for a client that keeps sending requests without reading the responses that a fault generates."""
 LINGER_RESET: Final = struct.pack("ii", 1, 0)
 """The SO_LINGER value that makes closing a socket send a TCP reset."""
 
 
 class EndpointHandler(Protocol):
-    """The receiver of both endpoints' events. `direction` identifies the endpoint by the direction that it reads."""
+    """The receiver of both endpoints' events.
+
+    In each method, `direction` says which endpoint had the event: the one that reads this direction.
+    """
 
     @property
     def is_ended(self) -> bool:
@@ -55,7 +61,7 @@ class EndpointHandler(Protocol):
 
 
 class SocketEndpoint(asyncio.Protocol):
-    """The asyncio protocol of one socket, which is the source of one direction."""
+    """The asyncio protocol of one of the two sockets of a connection."""
 
     __slots__ = (
         "_direction",
@@ -172,10 +178,11 @@ class SocketEndpoint(asyncio.Protocol):
 
 
 def configure_socket(transport: asyncio.Transport) -> None:
-    """Enable TCP_NODELAY and keepalive, limit the write buffer, and give the socket to the unprivileged user.
+    """Enable TCP_NODELAY and keepalive, limit the write buffer, and make the sandbox user the socket's owner.
 
-    Some services ask the kernel which user owns a local connection. A connection that carries the traffic of arbitrary
-    clients must not appear to belong to root or to the user who runs raftchaos.
+    The sandbox user (`SANDBOX_UID`) is unprivileged. Some services ask the kernel which user owns a local connection. A
+    connection that carries the traffic of arbitrary clients must not appear to belong to root or to the user who runs
+    raftchaos.
     """
     sock = transport.get_extra_info("socket")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

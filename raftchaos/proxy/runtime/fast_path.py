@@ -1,19 +1,20 @@
 """The fast paths, which relay small messages without calling the engine for each of them.
 
+The *engine* is the state machine of one connection, which parses its traffic and applies faults. A *toxic* is the state
+and behavior of one fault on one connection. A toxic's *shape function* decides when data is sent.
+
 A *simple exchange* is a single HTTP/1.1 request that arrives complete in one read, followed by its response in one
 read. Nearly all traffic consists of these. A connection is *opaque* if its bytes are not parsed at all.
 
-Without faults, `FastPath` forwards data at once and only records each pair of a client read and a service read.
-`ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each between system calls. Simple
-exchanges are only counted, and other pairs are replayed to the engine in order.
+Without faults, `FastPath` forwards data at once and only records it, as pairs of one read from the client and one from
+the service. `ExchangeBatch` later parses many pairs in a row, which takes half as long as parsing each pair on arrival,
+between system calls. Simple exchanges are only counted, and other pairs are replayed to the engine in order.
 
-Before any other event, the fast path *catches up*: it replays everything that it has recorded. The engine has no clock,
-so it ends up in the same state as if it had seen the data on arrival.
+Before the engine handles any other event of the connection, the fast path *catches up*: it replays everything that it
+has recorded, with the original arrival times. The engine never reads a clock, so it ends up in the same state as if it
+had seen the data on arrival.
 
 `DelayFastPath` is the counterpart for faults that only delay bytes, such as `latency` and `bandwidth`.
-
-The *engine* is the state machine of one connection, which parses its traffic and applies faults. A *toxic* is the state
-and behavior of one fault on one connection. A toxic's *shape function* decides when data is sent.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ MAX_BATCH_PAIRS: Final = 32  # Parsing a batch of this size takes about 0.1 ms.
 
 _PLACEHOLDER_HEAD: Final = RequestHead("", b"", "1.1", (), False, False, False, 0)
 _NOTHING_HELD: Final[TimedChunks] = []
-"""The value that means that no part of a message is waiting to be sent. It is compared by identity."""
+"""A sentinel, compared by identity, that means that no part of a message is waiting to be sent."""
 
 log = logging.getLogger("raftchaos.proxy")
 
@@ -54,7 +55,7 @@ class DelayPathOwner(Protocol):
         ...
 
     def set_timer(self, at: float, callback: Callable[[float], None]) -> None:
-        """Replace the timer with one for the time `at`. The callback receives the current time."""
+        """Schedule `callback` for the time `at`, replacing any earlier timer. It receives the current time."""
         ...
 
 
@@ -87,9 +88,11 @@ class DelayFastPath:
         self._owner = owner
         self._engine = engine
         self._stats = stats
-        # One object is reused for all exchanges, because toxics that act on bytes read only its number.
+        # One `Exchange` object is reused for all exchanges, because toxics that only delay bytes read nothing but its
+        # `number` field.
         self._exchange = Exchange(0, _PLACEHOLDER_HEAD)
-        self._skipped_exchanges = 0  # The engine has not been informed of these completed exchanges.
+        # The number of completed exchanges that the engine does not know about yet.
+        self._skipped_exchanges = 0
         self._request = b""
         self._response = b""
         self._request_line = b""
@@ -99,12 +102,13 @@ class DelayFastPath:
         self._is_opaque = False  # On an opaque connection, each read is handled on its own.
         self._held_chunks = _NOTHING_HELD  # This is the toxic's output for the latest message, until it is sent.
         self.shapers: tuple[ShapeFunction | None, ShapeFunction | None] | None = None
-        """The shape function of each direction, or None while the engine sees all data."""
+        """The shape function of each direction (None if it has none), or None while this path is not in use."""
 
     def try_request(self, data: bytes, now: float) -> bool:
-        """Send or hold data from the client and return True, or return False if the engine must see it.
+        """Try to handle data from the client, by sending it now or holding it until it is due.
 
-        After False, call `hand_over` before passing the data to the engine.
+        Return False if the engine must handle the data instead. In that case, call `hand_over` before passing the data
+        to the engine.
         """
         if self._request or self._response or len(data) >= MAX_FAST_PATH_BYTES:
             return False
@@ -133,7 +137,7 @@ class DelayFastPath:
         return True
 
     def try_response(self, data: bytes, now: float) -> bool:
-        """Send or hold data from the service and return True, or return False if the engine must see it."""
+        """Try to handle data from the service. Return False if the engine must handle it instead."""
         if self.shapers is None or self._held_chunks or len(data) >= MAX_FAST_PATH_BYTES:
             return False
         if not self._is_opaque:
@@ -188,7 +192,7 @@ class DelayFastPath:
         self._request = self._response = b""
 
     def hand_over(self) -> None:
-        """Replay the current exchange to the engine, which then handles all data until the next simple request."""
+        """Replay the current exchange to the engine, which then handles all data until `try_request` next succeeds."""
         request = self._request
         response = self._response
         held_chunks = self._held_chunks
@@ -276,7 +280,7 @@ class FastPath:
         self.delay_path = DelayFastPath(owner, engine, stats)
         """The fast path that takes over while faults only delay data."""
         self.skipped_exchanges = 0
-        """The number of completed exchanges that the engine has not been informed of."""
+        """The number of completed exchanges that the engine does not know about yet."""
         self.is_idle = False
         """Whether the engine is between exchanges, so that the client's next byte starts a request."""
         self.is_opaque = False
@@ -334,7 +338,7 @@ class FastPath:
         self.is_idle, self.is_opaque, self._opaque_timer = self._engine.fast_path_state()
 
     def replay(self, *reads: tuple[int, bytes, float]) -> None:
-        """Pass reads that were already forwarded to the engine. Each is a direction, the data and its arrival time."""
+        """Pass already forwarded data to the engine. Each read is a tuple of direction, data and arrival time."""
         self._engine.skip_exchanges(self.skipped_exchanges)
         self.skipped_exchanges = 0
         try:

@@ -1,11 +1,13 @@
 """The table of the active faults of all proxies, with their leases and their effects.
 
-Each fault has a unique *key* and depends on one of two *leases*, which are deadlines that the main process keeps
-extending. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method that
-changes the table and takes `now` checks the leases first.
+Each fault has a unique *key* and depends on a *lease*, a deadline that the main process keeps extending. There are two
+leases: `NODE_LEASE`, which the cluster grants for the faults of experiments, and one that lasts as long as the main
+process runs. When a lease expires, its faults end permanently, even if the lease is renewed afterward. Every method
+that changes the table and takes `now` checks the leases first.
 
 A fault's *effect* is a set of named counters that report what it has done. A *pulse* switches a fault on and off
-repeatedly; the fault stays in the table while it is off.
+repeatedly; the fault stays in the table while it is off. A *composite* fault consists of several other faults, its
+*parts*.
 
 The table has no clock: callers pass the time in CLOCK_BOOTTIME seconds.
 """
@@ -118,12 +120,18 @@ class FaultTable:
     # ---- Queries
 
     def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
-        """Return the faults that are switched on at a proxy, sorted by `order` and then by time of injection."""
+        """Return the faults that are switched on at a proxy, with composite faults replaced by their active parts.
+
+        The faults are sorted by their `order` attribute, and then by time of injection.
+        """
         faults = [entry.fault for entry in self._active.values() if entry.spec.proxy == proxy and entry.is_on(now)]
         return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.active_parts(now)]
 
     def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
-        """Return the active faults whose keys are `<key_prefix>@<proxy>`. They belong to one step of an experiment."""
+        """Return the active faults of a *run*, which is one step of an experiment on this node.
+
+        Their keys have the form `<key_prefix>@<proxy>`.
+        """
         return [entry for key, entry in self._active.items() if key == f"{key_prefix}@{entry.spec.proxy}"]
 
     def next_switches(self, now: float) -> dict[str, float]:
@@ -168,7 +176,7 @@ class FaultTable:
         return True
 
     def extend_lease(self, end: float, now: float, lease: str = NODE_LEASE) -> None:
-        """Extend a lease. If it has already expired, its faults end first."""
+        """Extend a lease to `end`. If the lease has already expired, its faults end before it is extended."""
         self.expire(now)
         self._lease_ends[lease] = max(self._lease_ends[lease], end)
         self._update_next_expiry()
@@ -176,20 +184,20 @@ class FaultTable:
     # ---- Changes
 
     def inject(self, spec: FaultSpec, proxies: Iterable[str], now: float) -> None:
-        """Inject a fault, or replace the one with the same key if its parameters differ.
+        """Inject a fault. If a fault with the same key but different parameters is active, replace it.
 
         Args:
             proxies: The names of the existing proxies.
 
         Raises:
-            FaultRefused: The fault cannot be injected. An existing fault with its key then stays active.
+            FaultRefused: The fault cannot be injected. Any active fault with the same key stays active.
         """
         self._check_lease(spec, now)
         self.extend_lease(spec.lease_end, now, spec.lease)
         self._begin(spec, set(proxies), now)
 
     def replace_all(self, specs: Sequence[FaultSpec], proxies: Iterable[str], now: float) -> dict[str, str]:
-        """Replace all active faults with `specs`. Faults that are already active continue unchanged.
+        """Replace all active faults with `specs`. A fault in `specs` that is already active continues unchanged.
 
         Return the reason for each fault that could not be injected, by key.
         """
@@ -248,7 +256,8 @@ class FaultTable:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays = self._delays
         fault.exempt_probes = spec.exempt_probes
-        # The old fault ends after the new one has started, so that the new one receives the queued data.
+        # The old fault ends only after the new one has started, so that the data that the old fault has queued passes
+        # to the new one.
         if previous_entry is not None:
             previous_entry.fault.on_replaced()
             self._active[_REPLACED_KEY] = self._active.pop(key)
@@ -264,7 +273,8 @@ class FaultTable:
         ended_entries = [self._active.pop(key) for key in keys]
         self._update_next_expiry()
         for proxy in sorted({entry.spec.proxy for entry in ended_entries}):
-            # Notify the proxy before reading the effects, so that they include the data that is released now.
+            # Notify the proxy first. It then releases the data that the faults were holding, which must be included in
+            # the effects that are read below.
             self._on_change(proxy)
         for entry in ended_entries:
             key = entry.spec.key

@@ -1,10 +1,10 @@
 """The listening socket of a proxy.
 
-A listener is in one of three modes. Normally, the event loop accepts connections. In *manual* mode, the listener calls
-back when a connection is waiting, and the proxy decides how to accept it. When *closed*, the socket keeps its port but
-does not listen, so the kernel refuses new connections.
+A listener is in one of three modes. Normally, the event loop accepts connections. In *manual* mode, the listener
+invokes a callback when a connection is waiting, and the proxy decides how to accept it. When *closed*, the socket keeps
+its port but does not listen, so the kernel refuses new connections.
 
-The kernel does not report the clients that it refuses at a closed port, so `RefusalEstimator` estimates them.
+The kernel does not report how many clients it refuses at a closed port, so `RefusalEstimator` estimates the number.
 """
 
 from __future__ import annotations
@@ -25,14 +25,15 @@ from raftchaos.identity.tls_termination import TlsTermination
 from raftchaos.proxy.runtime.endpoints import LINGER_RESET
 
 _ERRNOS_WITH_CLIENT: Final = (errno.ECONNABORTED, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-"""The errors of accept(2) that show that a client has arrived, although it could not be accepted."""
+"""The accept(2) errors that mean that a client has arrived but could not be accepted."""
 _LISTEN_RETRY_SECONDS: Final = 0.5
 """The pause before listening again, after another process took the port or file descriptors ran out."""
 
-# This is long enough for services that get a client only every few seconds.
+# The period over which the arrival rate is averaged. It is long enough for services that get a client only every few
+# seconds.
 _ARRIVAL_HISTORY_SECONDS: Final = 10
 _SNMP_PATH: Final = Path("/proc/net/snmp")
-_ROUNDING_TOLERANCE: Final = 1e-9  # Fractions that add up to a whole client must count as one.
+_ROUNDING_TOLERANCE: Final = 1e-9  # Rounding errors must not keep fractions from adding up to one client.
 
 
 log = logging.getLogger("raftchaos.proxy")
@@ -104,7 +105,7 @@ class ProxyListener:
             self._servers.append(_PendingConnectionWatcher(self._sock, self._on_pending))
             return
         # The loop closes the sockets that it is given, so it gets duplicates. The original socket must stay open, so
-        # that it can be handed over when raftchaos' main process restarts.
+        # that it can be handed over to the new main process when raftchaos' main process restarts.
         loop = asyncio.get_running_loop()
         options = _tls_options(self._tls)
         try:
@@ -118,7 +119,7 @@ class ProxyListener:
                     start_serving=False,
                     **options,
                 )
-                # Register it first, so that it is closed even if starting fails.
+                # Register the server first, so that it is closed even if starting fails.
                 self._servers.append(server)
                 await server.start_serving()
         except OSError:
@@ -155,7 +156,8 @@ class ProxyListener:
         self._close_servers()
         if self._reopen_task is None or self._reopen_task.done():
             self._set_reuse_address(True)
-            with contextlib.suppress(OSError):  # `_reopen` retries. New connections wait in the backlog.
+            with contextlib.suppress(OSError):  # On failure, `_reopen` retries.
+                # Listen at once. New connections wait in the backlog until `_reopen` starts accepting them.
                 self._sock.listen(limits.PROXY_BACKLOG)
             self._reopen_task = asyncio.get_running_loop().create_task(self._reopen())
 
@@ -165,7 +167,7 @@ class ProxyListener:
         self._delays_ended = asyncio.Event()
 
     def accept_for_reset(self) -> tuple[int, list[socket.socket]]:
-        """Accept the waiting connections, without TLS, and make them send a reset when they are closed.
+        """Accept the waiting connections, without TLS, and configure their sockets to send a TCP reset when closed.
 
         Return the number of clients that arrived, and the sockets of those that could be accepted.
         """
@@ -174,7 +176,8 @@ class ProxyListener:
             try:
                 accepted_socket, _ = self._sock.accept()
             except OSError as error:
-                # Usually this means that no client is waiting. A client that could not be accepted counts as arrived.
+                # Usually, the error means that no more clients are waiting. A few errors mean that one more client has
+                # arrived but could not be accepted, and that client is counted too.
                 unaccepted_count = 1 if error.errno in _ERRNOS_WITH_CLIENT else 0
                 return len(sockets) + unaccepted_count, sockets
             accepted_socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
@@ -227,8 +230,8 @@ class ProxyListener:
     def _stop_listening(self) -> None:
         self._close_servers()
         self._set_reuse_address(False)
-        # Linux rejects shutdown(2) on a socket that is not listening, but records the attempt anyway. Every connection
-        # that the socket accepted later would then be shut down from the start.
+        # Call shutdown(2) only on a listening socket. On any other socket, Linux returns an error but still sets the
+        # shutdown flags, and every connection that the socket accepted later would inherit them.
         if self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN):
             self._sock.shutdown(socket.SHUT_RDWR)
 
@@ -247,7 +250,9 @@ class ProxyListener:
 
     async def _reopen(self, delay: float = 0.0) -> None:
         """Listen again after `delay` seconds. If another process has taken the port, retry until it is free."""
-        if delay:  # Without a delay, listen in this loop iteration, before the change is reported as done.
+        # Even `sleep(0)` would yield to the event loop. Without a delay, listening must start in this loop iteration,
+        # before the proxy reports that the port has reopened.
+        if delay:
             await asyncio.sleep(delay)
         while self._should_listen and not self._servers:
             try:
@@ -285,8 +290,8 @@ class RefusalEstimator:
     """Estimates how many clients the closed port of one proxy refuses in each second.
 
     Without an estimate, an outage would look like a period without traffic. Clients are assumed to keep arriving at
-    their recent rate. The estimate never exceeds the number of resets that the kernel sent, so clients that have given
-    up are not counted.
+    their recent rate. The estimate never exceeds the number of resets that the kernel sent, so clients that have
+    stopped trying to connect are not counted.
     """
 
     def __init__(self) -> None:

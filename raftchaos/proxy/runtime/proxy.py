@@ -2,15 +2,17 @@
 
 Most faults act through the *engine*, the state machine of each connection. The proxy itself implements the faults that
 act before a connection is established: `connection_refused` closes the port, and `tls_handshake` delays handshakes or
-presents a bad certificate. A fault's *effect* is a set of named counters that report what it has done. Faults are
-reverted when their *lease* expires, a deadline that the main process keeps extending.
+presents a bad certificate. A fault's *effect* is a set of named counters that report what it has done. A *lease* is a
+deadline that the main process keeps extending. Faults are reverted when their lease expires.
 
-A proxy that terminates TLS may read the ClientHello before the handshake, for two purposes. If several proxies share a
-port for a pod's outbound calls, the server name selects one of them. And clients that pin the service's certificate are
-*passed through*, which means relayed without decryption.
+A proxy that terminates TLS may read the ClientHello before the handshake, for two purposes:
+
+- If several proxies share a port for a pod's outbound calls, the server name selects one of them.
+- Clients that pin the service's certificate are recognized and *passed through*: relayed without decryption.
 
 A *transparent* proxy receives traffic that is redirected to it, and connects to each client's original destination. A
-*spare port* is a proxy that is reserved for a server that a Redis or Kafka cluster may announce.
+*spare port* is a proxy held in reserve for a Redis or Kafka cluster. When the cluster announces a new server, that
+server becomes the upstream of a spare port.
 """
 
 from __future__ import annotations
@@ -96,7 +98,8 @@ class ProxyServer:
         self._service_port = port
         self.upstream = None if spec.is_transparent else (host, port)
         """The address to connect to, or None if the proxy is transparent or is a spare port without a server."""
-        # Only a spare port has a server number. Its upstream address comes from a server, and so must be checked.
+        # Only a spare port has a server number. Its upstream address is announced by the cluster rather than configured
+        # by the administrator, and so must be checked.
         self._check_addresses: AddressCheck | None = (
             partial(cluster.check_addresses, host) if cluster and spec.server_number else None
         )
@@ -113,7 +116,8 @@ class ProxyServer:
         self.splices = shared.splices
         self.exchange_batch = shared.exchange_batch
         self._shared = shared
-        # The connections, oldest first, each with whether it was already open at the last `poll_second`.
+        # The keys are the connections, oldest first. A value is True if its connection was already open at the last
+        # `poll_second`.
         self._connections: dict[ProxyConnection, bool] = {}
         self.long_lived_connections = 0
         """The number of connections that were open for the entire last second. Most belong to connection pools."""
@@ -123,6 +127,7 @@ class ProxyServer:
         self._refusal_estimator = RefusalEstimator()
         self._previous_arrival_totals = (0, 0, 0)  # The totals are requests, connections and bytes from clients.
         tls = TlsTermination(spec.certificate, spec.key, self._on_certificate_rejected) if spec.certificate else None
+        # `spec.tls` is set only if the proxy handles TLS that starts in the middle of a connection (STARTTLS).
         self._starttls_termination = tls if spec.tls else None
         self._pinning_detector = PinningDetector() if spec.detects_pinning else None
         self._passthrough_tasks: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
@@ -201,7 +206,11 @@ class ProxyServer:
                 connection.abort()
 
     def _update_listener(self) -> None:
-        """Set the mode of the listener. The port closes once each `connection_refused` fault has reset a client."""
+        """Set the mode of the listener according to the active faults.
+
+        Under `connection_refused` faults, the port closes once all of them allow it. A fault allows it after it has
+        reset its first client, or at once if `close_immediately` is set.
+        """
         refusing_faults = self._refusing_faults()
         self._is_port_closed = bool(refusing_faults) and all(fault.may_close_port for fault in refusing_faults)
         on_pending: Callable[[], None] | None
@@ -218,7 +227,7 @@ class ProxyServer:
     def _on_certificate_rejected(self) -> None:
         """Count a client that has rejected the proxy's certificate."""
         self.stats.certificate_rejections += 1
-        # The parts of a composite fault share their counters.
+        # Use a set, because the parts of a composite fault (one made of several faults) share a single effect.
         for effect in {fault.effect for fault in self.faults}:
             effect.add("distrusted")  # This counter holds the number of certificate rejections.
 
@@ -256,6 +265,7 @@ class ProxyServer:
             )
         elif self.spec.pod_port_group:
             for fault in self.faults:
+                # This counter holds the number of connections that the fault does not apply to.
                 fault.effect.add("unmatched")
             self._pass_through(accepted_socket)
         else:  # The client did not name the service, so it cannot be pinning the service's certificate.
@@ -265,7 +275,7 @@ class ProxyServer:
         self, accepted_socket: socket.socket, address: str, fingerprint: TlsClientKey | None = None
     ) -> None:
         """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
-        # A bad certificate is shown to all clients, including those that pin.
+        # A bad certificate is shown to all clients, including those that pin the service's certificate.
         shows_bad_certificate = any(tls for _, tls in self._handshake_overrides.values())
         if (
             fingerprint
@@ -281,7 +291,7 @@ class ProxyServer:
         elif override := next(
             (override for fault, override in self._handshake_overrides.items() if fault.selects_client(address)), None
         ):
-            # A client that leaves now does so because of the fault, which says nothing about pinning.
+            # If the client disconnects now, the fault is the cause, so the result is not used to detect pinning.
             await self._listener.admit(accepted_socket, override)
         elif (
             not await self._listener.admit(accepted_socket, (0.0, None), partial(self._create_protocol, fingerprint))
@@ -298,8 +308,9 @@ class ProxyServer:
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
         """Record whether a client that has disconnected trusted the proxy's certificate.
 
-        Closing a connection without using it suggests a rejection. However, connection pools do that too, so it does
-        not count if the same client has sent data on another open connection.
+        `trusts` is False if the client closed its connection without using it, which suggests a rejection. However,
+        connection pools also close unused connections. The client is therefore still considered to trust the
+        certificate if it has sent data on another open connection.
         """
         if self._pinning_detector is None:
             return
@@ -312,7 +323,7 @@ class ProxyServer:
             self._count_passthrough(self.faults, 1)
 
     def _count_passthrough(self, faults: list[TrafficFault], connections: int) -> None:
-        """Count connections that the faults cannot affect because they are passed through."""
+        """Add passed-through connections, which no fault can affect, to each fault's counter `unread_pinned`."""
         if connections:
             for fault in faults:
                 fault.effect.add("unread_pinned", connections)
@@ -336,6 +347,7 @@ class ProxyServer:
             sock.close()
 
     def _record_unserved(self, count: int) -> None:
+        """Count `count` clients as failed because they were turned away before they could send anything."""
         for _ in range(count):
             self.stats.current_second.record_unserved(http=self.stats.requests > 0)
 
@@ -360,7 +372,8 @@ class ProxyServer:
     def take_arrivals(self) -> tuple[int, int] | None:
         """Return the numbers of new requests and connections since the last call, or None while the port is closed.
 
-        If clients sent data but opened no new connection, the number of connections is reported as 1.
+        If clients sent data but opened no new connection, the number of connections is reported as 1, so that the proxy
+        does not appear idle.
         """
         stats = self.stats
         previous_totals = self._previous_arrival_totals

@@ -2,11 +2,11 @@
 
 The kernel moves the data from one socket through a pipe to the other, without copying it into this process. That halves
 the CPU time of large transfers, but is slower for small messages. `ConnectionSplicer` therefore starts a splice only
-after a large read, and only for bytes that the connection's parser (its *engine*) does not need to inspect. After an
-error, the end of the stream or a series of small reads, the normal transport takes over again.
+after a large read, and only for bytes that the connection's parser (its *engine*) does not need to inspect. The normal
+asyncio transport takes over again after an error, at the end of the stream, or after a series of small reads.
 
-`Splice` moves the data of one direction, and `SplicePoller` watches the sockets of all splices. Directions are numbered
-0 and 1, so `1 - direction` is the opposite direction.
+`Splice` moves the data of one direction from its *source* socket to its *sink* socket. `SplicePoller` watches the
+sockets of all splices. Directions are numbered 0 and 1, so `1 - direction` is the opposite direction.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class SpliceOwner(Protocol):
     """The interface that a splice needs from its connection."""
 
     def spliceable_bytes(self, direction: int) -> int:
-        """Return how many bytes of `direction` may be forwarded without inspection. The result may be negative."""
+        """Return how many bytes of `direction` may be forwarded without inspection. A negative result means none."""
         ...
 
     def on_spliced(self, direction: int, count: int) -> None:
@@ -54,7 +54,8 @@ class SpliceOwner(Protocol):
 class SplicePoller:
     """Creates the splices of the process, and watches their sockets with its own epoll instance.
 
-    The event loop's poller is not suitable, because it drops a failed socket that may still have data to read.
+    The event loop's poller is not suitable: it stops watching a socket after an error, although the socket may still
+    have data to read.
     """
 
     def __init__(self) -> None:
@@ -83,7 +84,8 @@ class SplicePoller:
             cleanup.callback(os.close, pipe_write_fd)
             if fcntl.fcntl(pipe_write_fd, fcntl.F_SETPIPE_SZ, _PIPE_BYTES) < len(data):
                 raise OSError("the pipe is too small")
-            # The splice uses duplicates, because a transport may close its descriptor and the number may be reused.
+            # The splice uses duplicate descriptors, because a transport may close its own descriptor, whose number
+            # could then be reused for another file.
             source_copy = os.dup(source)
             cleanup.callback(os.close, source_copy)
             fds = (source_copy, os.dup(sink), pipe_read_fd, pipe_write_fd)
@@ -140,7 +142,7 @@ class Splice:
     def end(self) -> bytes:
         """End the splice, and return the data that was read from the source but not yet written to the sink."""
         for fd in (self._source, self._sink):
-            # Unwatch before closing: epoll keeps reporting a closed descriptor while its socket is still open.
+            # Unwatch before closing: epoll keeps reporting a closed descriptor while a duplicate of it is open.
             self._poller.unwatch(fd)
         unwritten_data = os.read(self._pipe_read_fd, self._bytes_in_pipe) if self._bytes_in_pipe else b""
         for fd in (self._pipe_read_fd, self._pipe_write_fd, self._source, self._sink):
@@ -158,7 +160,7 @@ class Splice:
         except OSError:
             owner.stop_splice(direction, broken_direction=direction)
             return
-        if not count:  # If this is the end of the stream, the transport will read it again.
+        if not count:  # At the end of the stream, the transport takes over and detects the EOF itself.
             owner.stop_splice(direction)
             return
         owner.on_spliced(direction, count)
@@ -201,7 +203,7 @@ class ConnectionSplicer:
         engine: Engine,
         stats: ProxyCounters,
     ) -> None:
-        """Create the splicer. The index into `endpoints` is the direction that is read from the endpoint."""
+        """Create the splicer. `endpoints[direction]` is the endpoint of the socket that `direction` is read from."""
         self._splices = splices
         self._endpoints = endpoints
         self._engine = engine
@@ -254,5 +256,6 @@ class ConnectionSplicer:
             broken_direction is not None
             and (broken_transport := self._endpoints[broken_direction].transport) is not None
         ):
-            broken_transport.abort()  # A socket reports an error only once, so the transport would miss it.
+            # A socket reports an error only once. The splice has consumed it, so the transport would never notice.
+            broken_transport.abort()
         self._endpoints[direction].resume(_PAUSED_WHILE_SPLICED)

@@ -1,7 +1,8 @@
-"""High-resolution timers for all connections: a heap of due times behind a single timerfd.
+"""High-resolution timers for all connections: a heap of due times that share a single timerfd.
 
-The timers use CLOCK_BOOTTIME and have a resolution of a quarter of a millisecond. The event loop's timers count only
-whole milliseconds, and would cost more CPU time than all the other work of delaying a message.
+The timers use CLOCK_BOOTTIME and have a resolution of a quarter of a millisecond. The event loop's own timers are
+unsuitable: they count only whole milliseconds, and they would cost more CPU time than all the other work of delaying a
+message.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-_COMPACTION_THRESHOLD: Final = 1_000  # Canceled timers are purged when they exceed this and half of the heap.
+_COMPACTION_THRESHOLD: Final = 1_000
+"""Canceled timers are purged when there are more than this many and they make up more than half of the heap."""
 _MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # This lets a busy process handle many timers in one wake-up.
 
 log = logging.getLogger("raftchaos.proxy")
@@ -108,7 +110,7 @@ class TimerHeap:
 
     def _fire(self) -> None:
         now = self._now()
-        # This keeps `call_at` from arming the timerfd while the callbacks run.
+        # No timer is due before time 0, so `call_at` does not arm the timerfd while the callbacks run.
         self._armed_at = 0.0
         self._earliest_fire_at = now + _MIN_FIRE_INTERVAL_SECONDS
         due_timers: list[ScheduledTimer] = []

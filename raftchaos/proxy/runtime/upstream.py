@@ -64,11 +64,16 @@ async def open_socket(host: str, port: int) -> socket.socket:
 async def connect_transparently(
     protocol_factory: Callable[[], asyncio.Protocol], client: socket.socket, spec: ProxySpec, tls: ssl.SSLContext | None
 ) -> None:
-    """Connect to the original destination of a client in a pod. With `tls`, the certificate must match the upstream.
+    """Connect to the original destination of a client in a pod.
 
-    Raises OSError or TimeoutError if that fails.
+    With `tls`, the service's certificate must match the host name in `spec.upstream`.
+
+    Raises:
+        OSError: The connection could not be established.
+        TimeoutError: Connecting took too long.
     """
     host, port, _ = parse_service(spec.upstream)
+    # `pod_port_group` is set only for proxies that intercept a pod's outgoing connections.
     sock = await open_original_destination(client, port, outgoing=bool(spec.pod_port_group))
     try:
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
@@ -93,12 +98,14 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
     """
     destination = _destination_before_nat(client) if outgoing else client.getsockname()
     _, destination_port, *_ = destination
-    if destination_port != port:  # The proxy would connect to itself in an endless loop.
+    if destination_port != port:  # The client was not redirected, so the proxy would connect to itself.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
     sock = _socket_in_namespace_of(client)
     try:
         sock.setblocking(False)
-        if outgoing:  # The redirect rules exempt sockets that have the listening socket's mark.
+        if outgoing:
+            # The accepted socket inherits the listening socket's firewall mark. Copy that mark, because the redirect
+            # rules exempt sockets that have it.
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await asyncio.get_running_loop().sock_connect(sock, destination)
@@ -120,7 +127,7 @@ def _destination_before_nat(client: socket.socket) -> tuple[str, int]:
 
 
 def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
-    """Create a socket in the network namespace of another socket, by entering it briefly. Raises OSError."""
+    """Create a socket in the network namespace of `other`, by briefly entering that namespace. Raises OSError."""
     libc = ctypes.CDLL(None, use_errno=True)
     target_namespace = fcntl.ioctl(other.fileno(), _SIOCGSKNS)
     own_namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
@@ -131,7 +138,8 @@ def _socket_in_namespace_of(other: socket.socket) -> socket.socket:
             return socket.socket(other.family, socket.SOCK_STREAM)
         finally:
             if libc.setns(own_namespace, _CLONE_NEWNET):
-                os._exit(1)  # Otherwise, all other proxies would connect within the wrong namespace.
+                # Exit, because all other proxies would otherwise connect from the pod's namespace.
+                os._exit(1)
     finally:
         os.close(target_namespace)
         os.close(own_namespace)
@@ -158,6 +166,7 @@ async def _attach_to_loop(protocol_factory: Callable[[], asyncio.Protocol], sock
     """Hand a connected socket to the event loop."""
     loop = asyncio.get_running_loop()
     await loop.create_connection(protocol_factory, sock=sock, **tls)
-    if not isinstance(loop, asyncio.BaseEventLoop):  # uvloop takes over only the descriptor.
-        # The transport will close the descriptor. Closing it twice could close an unrelated file.
+    if not isinstance(loop, asyncio.BaseEventLoop):
+        # uvloop takes over the descriptor but not the socket object. Detach the object, or the descriptor would be
+        # closed twice, and the second close could affect an unrelated file.
         sock.detach()

@@ -1,8 +1,8 @@
 """Measurements of the traffic that passes through the proxies, and of what faults do to it.
 
 Requests are measured as the client experiences them, including the delays and errors that faults add. Each request is
-counted when it ends, by *endpoint*: its method and its path, with identifiers replaced by `{id}`. Once per second, the
-counts of all proxies are combined into a *traffic bucket*, which the main process fetches.
+counted when it ends. Counts are grouped by *endpoint*: the request's method and path, with identifiers replaced by
+`{id}`. Once per second, the counts of all proxies are combined into a *traffic bucket*, which the main process fetches.
 
 An *operation* is a database command or query, counted by its name. An *effect* is the set of named counters in which a
 fault records what it has done.
@@ -12,5 +12,6 @@ fault records what it has done.
 - `command_timer` measures the latency of the operations on one connection.
 - `effects` defines effects and adds them up.
 
-The main process imports `effects`, so this module must not import the others.
+The main process imports `effects` and should not load the rest of the proxy code with it. This `__init__` therefore
+must not import the other submodules.
 """

@@ -2,12 +2,15 @@
 
 A traffic bucket (`raftchaos.core.stats.traffic_bucket`) holds the request counts, errors and latency histograms of one
 second. The aggregator also keeps running totals since the start of the process. Buckets and totals both limit the
-number of distinct names, and count the rest as `OTHER`.
+number of distinct names, such as those of endpoints, and count the rest as `OTHER`.
+
+A bucket counts *events*: requests, connections that switch protocols, and actions of faults. It counts them by
+*dimension*, such as type, status or endpoint.
 
 An *endpoint* is an HTTP method with a path, and an *operation* is a database command or query. *Outcomes* are request
-counts by status and latency. An *opaque* protocol is one that the proxy does not parse. A fault's *effect* is a set of
-named counters that report what it has done. A fault may apply to only a *sample* of the clients; the other clients are
-its *control group*.
+counts by status and latency; the status 0 means that there was no response. An *opaque* protocol is one that the proxy
+does not parse. A fault's *effect* is a set of named counters that report what it has done. A fault may apply to only a
+*sample* of the clients; the other clients are its *control group*.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ class TrafficAggregator:
         return self._counters_by_proxy.setdefault(name, SecondCounters())
 
     def remove_proxy(self, name: str) -> None:
-        """Forget a proxy after the current second, whose bucket still includes its counts."""
+        """Forget a proxy at the end of the current second. The bucket of this second still includes its counts."""
         self._removed_proxies.add(name)
 
     def register_fault(self, key: str, fault_type: str) -> None:
@@ -109,7 +112,8 @@ class TrafficAggregator:
             for is_in_sample, outcomes in outcomes_by_membership.items()
         }
         request_count, _ = bucket.counts.get("type", {}).get(REQUEST, (0, 0))
-        # `samples` holds example requests, and `unsampled` is the number of all other requests.
+        # `samples` and `unsampled` are unrelated to a fault's sample of clients. `samples` holds example requests, and
+        # `unsampled` is the number of all other requests.
         bucket.unsampled = request_count - len(bucket.samples)
         return bucket
 
@@ -126,15 +130,18 @@ class TrafficAggregator:
             if status:
                 _add_count(bucket, "status", _status_label(bucket, status), count, count if is_failure(status) else 0)
         requests, errors, latencies = _summarize(http_outcomes)
-        calls, failed_calls = counts.http2_calls
-        protocols = {"http": (requests - calls, errors - failed_calls), "http2": (calls, failed_calls)}
+        http2_requests, http2_errors = counts.http2_calls
+        counts_by_protocol = {
+            "http": (requests - http2_requests, errors - http2_errors),
+            "http2": (http2_requests, http2_errors),
+        }
         for protocol, outcomes in counts.opaque.items():
             exchanges, failures, opaque_latencies = _summarize(outcomes)
             requests += exchanges
             errors += failures
             latencies.merge(opaque_latencies)
-            protocols[protocol] = (exchanges, failures)
-        for protocol, (events, failures) in protocols.items():
+            counts_by_protocol[protocol] = (exchanges, failures)
+        for protocol, (events, failures) in counts_by_protocol.items():
             if events:
                 _add_count(bucket, "protocol", protocol, events, failures)
         for protocol, count in counts.upgrades.items():
@@ -142,8 +149,10 @@ class TrafficAggregator:
             _add_count(bucket, "protocol", protocol, count)
         if requests or pending_ages:
             totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(pending_ages))
-            if len(bucket.proxies) < limits.MAX_PROXIES:  # The counts may include proxies that were just removed.
+            # Recently removed proxies can push the number above the limit.
+            if len(bucket.proxies) < limits.MAX_PROXIES:
                 bucket.proxies[name] = totals
+            # `waiting` summarizes the requests that are still unanswered.
             bucket.waiting = bucket.waiting.plus(totals.waiting)
         remaining_capacity = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)
         bucket.samples += [{**sample, "at": float(bucket.at)} for sample in counts.samples[:remaining_capacity]]
@@ -159,10 +168,11 @@ class TrafficAggregator:
             traffic.request_latencies.merge(bucket.latencies[ALL_ENDPOINTS])
 
     def _update_affected_totals(self, endpoint: str, count: int, at: int) -> None:
-        """Add to the total of affected requests for an endpoint.
+        """Add `count` to an endpoint's total of requests that faults have affected.
 
-        If the table is full, a new endpoint replaces the least recently affected one, provided that one has been idle
-        for long enough. Otherwise, the new endpoint counts as `OTHER`.
+        The number of endpoints with such a total is limited. At the limit, a new endpoint replaces the least recently
+        affected endpoint, if no fault has affected that one for `limits.EVENT_NAME_IDLE_TIMEOUT`. Otherwise, the new
+        endpoint counts as `OTHER`.
         """
         affected_counts = self.traffic.affected_by_endpoint
         last_affected_at = self._last_affected_at
@@ -179,8 +189,8 @@ class TrafficAggregator:
     def _add_operations(self, bucket: TrafficBucket, operations: Sequence[Operation]) -> None:
         """Add the operations to the bucket and to the totals.
 
-        When the totals are full, names that have not occurred for a long time are evicted, such as the statements of a
-        migration.
+        When the totals have reached their limit of names, operations that have not occurred for a long time are
+        evicted. The statements of a past database migration are an example.
         """
         if not operations:
             return
@@ -204,7 +214,7 @@ class TrafficAggregator:
         }
 
     def _add_fault_events(self, bucket: TrafficBucket, effects: Mapping[str, Effects]) -> None:
-        """Add the growth of each fault's effect since the previous bucket, as events."""
+        """Count the events that each fault has caused since the previous bucket, from the increase of its effect."""
         self._fault_types = {key: fault_type for key, fault_type in self._fault_types.items() if key in effects}
         for key, fault_type in self._fault_types.items():
             count = _event_count(fault_type, effects[key]) - _event_count(
@@ -265,4 +275,5 @@ def _status_label(bucket: TrafficBucket, status: int) -> str:
 
 
 def _event_count(fault_type: str, effect: Mapping[str, int]) -> int:
+    """Return the value of the effect counter that holds the number of events for this type of fault."""
     return effect.get(FAULTS[fault_type].event_counter, 0)

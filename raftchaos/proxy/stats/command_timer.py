@@ -1,4 +1,7 @@
-"""Measures the latency of database commands and queries by name, for protocols that respond in request order."""
+"""Measures the latency of database commands and queries, grouped by name.
+
+This works for protocols in which responses arrive in the order of their requests.
+"""
 
 from __future__ import annotations
 
@@ -13,8 +16,8 @@ class CommandTimer:
     """Matches the responses of one connection to its requests, and records their latencies.
 
     The connection's parser (its *protocol filter*) calls `on_request` for each request that will get a response, and
-    `on_response` when that response is complete. The latency is recorded only in `on_sent`, so that it includes the
-    delays of faults.
+    `on_response` when that response is complete. The latency is not recorded until `on_sent` is called, so that it
+    includes any delay that faults add to the response.
     """
 
     __slots__ = ("_unsent_responses", "counts", "now", "pending_requests")
@@ -25,16 +28,23 @@ class CommandTimer:
         self.now = 0.0
         """The arrival time of the data that the protocol filter is parsing."""
         self.pending_requests: deque[tuple[str, float, int]] = deque()
-        """The requests without a response, oldest first, each as its name, its arrival time and a repeat count."""
-        # Each entry is the name, the time of the request, whether it failed, and the time of the response.
+        """The requests without a response, oldest first.
+
+        Each entry holds a name, an arrival time, and the number of requests that the entry represents (see
+        `on_request`).
+        """
+        # The responses that have arrived but have not been sent to the client. Each entry holds the request's name, the
+        # request's arrival time, whether the response is an error, and the response's arrival time.
         self._unsent_responses: deque[tuple[str, float, bool, float]] = deque()
 
     def on_request(self, name: str) -> None:
         """Record a request from the client.
 
-        `name` must not contain any values from the request. An empty name marks a request that gets a response but is
-        not counted. Beyond `limits.MAX_PIPELINED_REQUESTS` pending requests, new ones are merged into the last entry:
-        they share its arrival time, and the entry is renamed to `OTHER_OPERATIONS` if the names differ.
+        `name` identifies the kind of command or query, and must not contain data values from the request. An empty name
+        marks a request that gets a response but is not counted.
+
+        Once there are `limits.MAX_PIPELINED_REQUESTS` entries, new requests are merged into the last entry. They share
+        its arrival time, and the entry is renamed to `OTHER_OPERATIONS` if the names differ.
         """
         if len(self.pending_requests) < limits.MAX_PIPELINED_REQUESTS:
             self.pending_requests.append((name, self.now, 1))
@@ -43,7 +53,7 @@ class CommandTimer:
             self.pending_requests.append((name if name == last_name else OTHER_OPERATIONS, requested_at, count + 1))
 
     def on_response(self, *, failed: bool) -> None:
-        """Record the response to the oldest pending request, if there is one. `failed` means that it is an error."""
+        """Record the response to the oldest pending request, if any. `failed` means that the response is an error."""
         if not self.pending_requests:
             return
         name, requested_at, count = self.pending_requests.popleft()
@@ -57,8 +67,8 @@ class CommandTimer:
     def on_sent(self, now: float, *, all_responses: bool) -> None:
         """Record the latencies of the responses that are being sent to the client.
 
-        If `all_responses` is true, all waiting responses are recorded. Otherwise, only the oldest group of responses
-        that arrived at the same time is recorded.
+        If `all_responses` is true, all unsent responses are recorded. Otherwise, only the oldest one is recorded,
+        together with any others that arrived at the same time.
         """
         responses = self._unsent_responses
         if not responses:

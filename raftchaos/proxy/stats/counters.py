@@ -3,14 +3,14 @@
 `ProxyCounters` holds the totals since the process started. `SecondCounters` holds the outcomes and latencies of the
 requests that ended in the current second, and is cleared when that second is aggregated.
 
-A request counts in the second in which the last byte of its response is sent to the client, after any faults. Its
-latency is measured from the arrival of its complete headers until then. For *opaque* protocols, which the proxy does
-not parse, each alternation of client data and server data counts as one *exchange*.
+A request *ends* when the last byte of its response is sent to the client, after any delay that faults add. Its latency
+is the time from the arrival of its complete headers to its end. For *opaque* protocols, which the proxy does not parse,
+client data followed by server data counts as one *exchange*.
 
 A *target* is a request's path and query as sent. An *endpoint* groups similar targets, as in `GET /orders/{id}`. A
 fault may apply to only a *sample* of the clients; the other clients are its *control group*.
 
-Outcomes are counted in plain dictionaries with integer keys, because this code runs once for every request.
+For speed, outcomes are counted in plain dictionaries with integer keys, because this code runs for every request.
 """
 
 from __future__ import annotations
@@ -38,10 +38,11 @@ OPAQUE_SUCCESS_STATUS: Final = 1
 OutcomeCounts = defaultdict[int, int]
 """The number of requests for each packed pair of status and latency bucket."""
 
-_MAX_ENDPOINTS_PER_SECOND: Final = 1_000  # The busiest endpoints are chosen among these.
+_MAX_ENDPOINTS_PER_SECOND: Final = 1_000  # Endpoints or operations beyond this limit count as `OTHER`.
 _MAX_CACHED_TARGETS: Final = 10_000  # The cache maps request targets to endpoints for one second.
-# For speed, the methods below contain a copy of the formula of `bucket_index`, adapted to seconds instead of
-# milliseconds. They call the function only for latencies below a microsecond or above a million seconds.
+# For speed, the `record_*` methods inline the formula of `bucket_index`. This offset adapts that formula from
+# milliseconds to seconds. The methods call `bucket_index` itself only for latencies below a microsecond or above a
+# million seconds.
 _BUCKET_OFFSET: Final = -log(MIN_VALUE / 1e3) * INDEX_SCALE
 _MIN_FAILURE_STATUS: Final = 500
 _UNKNOWN_REQUEST: Final = RequestHead("", b"", "1.1", (), False, False, True, 0)
@@ -61,7 +62,8 @@ class SecondCounters:
 
     def clear(self) -> None:
         """Reset the counters for a new second."""
-        self._by_target: dict[tuple[str, bytes] | bytes, OutcomeCounts] = {}  # The key is the method and the target.
+        # A cache that maps a method and a target to the outcome counts of their endpoint.
+        self._by_target: dict[tuple[str, bytes] | bytes, OutcomeCounts] = {}
         self.by_endpoint: dict[str, OutcomeCounts] = {}
         """The outcomes of HTTP requests, by endpoint."""
         self.opaque: dict[str, OutcomeCounts] = {"tcp": defaultdict(int), "tls": defaultdict(int)}
@@ -77,7 +79,7 @@ class SecondCounters:
         self.affected_by_endpoint: defaultdict[str, int] = defaultdict(int)
         """The number of requests that a fault affected, by endpoint."""
         self.samples: list[dict[str, Any]] = []
-        """Example requests: the first one for each target."""
+        """Example requests: the first one for each target. They are unrelated to a fault's sample of clients."""
 
     def record_request(self, head: RequestHead, status: int, seconds: float) -> None:
         """Record a finished request. `status` is 0 if the connection broke before the response."""
@@ -110,7 +112,10 @@ class SecondCounters:
         outcomes[status * STATUS_STRIDE + bucket] += 1
 
     def record_opaque_exchange(self, protocol: str, seconds: float, *, failed: bool) -> None:
-        """Record a response in the opaque protocol `tcp` or `tls`. `failed` means that it reports an outage."""
+        """Record a response in the opaque protocol `tcp` or `tls`.
+
+        `failed` means that the response was recognized as an error message that says the service is unavailable.
+        """
         bucket = (
             ceil(log(seconds) * INDEX_SCALE + _BUCKET_OFFSET) if 1e-6 < seconds < 1e6 else bucket_index(seconds * 1e3)
         )
@@ -142,7 +147,8 @@ class SecondCounters:
     def record_unserved(self, *, http: bool) -> None:
         """Record a failure for a connection that was ended before its client had sent anything.
 
-        If `http` is true, the proxy has seen HTTP requests before, so the failure counts as a failed HTTP request.
+        Pass True for `http` if the proxy has seen HTTP requests before. The failure then counts as a failed HTTP
+        request, and otherwise as a failed TCP exchange.
         """
         if http:
             self.record_request(_UNKNOWN_REQUEST, 0, 0.0)
@@ -150,7 +156,7 @@ class SecondCounters:
             self.record_opaque_failure("tcp")
 
     def record_sample_membership(self, sampled: bool, status: int, seconds: float) -> None:
-        """Record a finished request in the sample of a fault or in its control group."""
+        """Record a finished request under a fault's sample if `sampled` is true, or else under its control group."""
         outcomes = self.by_sample_membership.setdefault(sampled, defaultdict(int))
         outcomes[status * STATUS_STRIDE + bucket_index(seconds * 1e3)] += 1
 
@@ -247,6 +253,7 @@ class ProxyCounters:
         self.bytes_down = 0
         """The number of bytes received from the service."""
         self.upstream_errors = 0
+        """The number of failed attempts to connect to the service."""
         self.unsent_bytes = [0, 0]
         """The number of bytes that faults are holding or have dropped, by direction."""
 

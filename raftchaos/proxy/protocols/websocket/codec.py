@@ -29,9 +29,9 @@ class FrameSlice(NamedTuple):
 
     data: bytes
     header_size: int
-    """The number of leading bytes of `data` that are the frame's header."""
+    """The length of the frame header at the start of `data`, or 0 if this is not the frame's first slice."""
     message_index: int
-    """The position of the message in its direction, starting at 0, or -1 for a control frame."""
+    """The position of the message among those sent in the same direction, starting at 0. Control frames have -1."""
     starts_message: bool
     """Whether a message starts with this slice."""
     ends_message: bool
@@ -41,13 +41,14 @@ class FrameSlice(NamedTuple):
 
 
 class FrameReader:
-    """Splits one direction into frame slices. An incomplete header stays in `buffer`."""
+    """Splits the bytes of one direction of a connection into frame slices. An incomplete header stays in `buffer`."""
 
     __slots__ = ("_compressed", "_is_final_frame", "_message_count", "_message_index", "_remaining_bytes", "buffer")
 
     def __init__(self) -> None:
         self.buffer = b""
-        self._remaining_bytes = 0  # The missing bytes of the current frame.
+        # The number of payload bytes of the current frame that are not yet yielded.
+        self._remaining_bytes = 0
         self._message_count = 0
         self._message_index = -1
         self._is_final_frame = False

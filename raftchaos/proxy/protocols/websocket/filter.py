@@ -30,11 +30,14 @@ class WebSocketFilter(ProtocolFilter):
         self._toxics: list[Toxic] = []
 
     def observe(self, direction: int, data: bytes, now: float) -> None:
+        """Track the frame boundaries in data that the caller relays unchanged while no toxic is active."""
         for _ in self._readers[direction].feed(data):
             pass
+        # The caller also relays any incomplete header that the reader has buffered.
         self._flushed_bytes[direction] = len(self._readers[direction].buffer)
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
+        """Split data into slices, apply the toxics to each slice, and send the results."""
         for frame_slice in self._readers[direction].feed(data):
             already_sent = min(self._flushed_bytes[direction], len(frame_slice.data))
             self._flushed_bytes[direction] -= already_sent
@@ -54,7 +57,11 @@ class WebSocketFilter(ProtocolFilter):
             self.flush_partial(direction, now, out)
 
     def _apply_toxics(self, direction: int, frame_slice: FrameSlice) -> DirectedChunks:
-        """Pass a slice through the toxics in order, until one of them drops it, adds to it or redirects it."""
+        """Pass a slice through the toxics in order, and return the chunks to send.
+
+        The remaining toxics are skipped as soon as one returns anything other than a single chunk in the same
+        direction.
+        """
         client_reader, server_reader = self._readers
         for toxic in self._toxics:
             outputs = toxic.on_frame(
@@ -69,6 +76,7 @@ class WebSocketFilter(ProtocolFilter):
         return [(direction, frame_slice.data)]
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        """Replace the toxics. The toxic of a reverted fault stays until it finishes dropping its current message."""
         previous_toxics = self._toxics
         frame_toxics = [toxic for toxic in toxics if toxic.acts_on_frames]
         self._toxics = [
@@ -87,6 +95,7 @@ class WebSocketFilter(ProtocolFilter):
         return any(toxic.is_reverted for toxic in self._toxics)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Send the bytes of an incomplete frame header that are buffered and have not been relayed yet."""
         buffer = self._readers[direction].buffer
         already_sent = self._flushed_bytes[direction]
         self._flushed_bytes[direction] = len(buffer)
