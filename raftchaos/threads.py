@@ -1,7 +1,8 @@
 """Helpers that run blocking calls in threads without stalling the event loop.
 
 - `DedicatedThread` runs calls that may hang forever.
-- `run_blocking` runs the blocking calls of faults in their own thread pool, and `Batcher` combines such calls.
+- `run_blocking` runs the blocking calls that inject and revert faults, in a thread pool reserved for them.
+- `Batcher` combines several such calls into one.
 - `shielded` lets work continue when its caller is cancelled.
 """
 
@@ -23,19 +24,23 @@ A = TypeVar("A")
 _FAULT_THREAD_POOL: Final = ThreadPoolExecutor(limits.MAX_RUN_ACTIONS, "faults")
 """The thread pool for injecting and reverting faults.
 
-It is separate from the event loop's default pool, whose threads may be stuck on a hung disk and would delay reverts.
+The event loop's default pool is not used, because its threads may all be stuck on a hung disk, which would delay
+reverting a fault.
 """
 
 
 class DedicatedThread:
     """A runner for one blocking call at a time, each in a new thread.
 
-    A hung call cannot be interrupted. In the event loop's thread pool, it would take a thread away from other work and
-    prevent the process from exiting.
+    The event loop's thread pool is unsuitable for calls that may hang. A hung call cannot be interrupted, so it would
+    occupy one of the pool's threads forever and prevent the process from exiting.
     """
 
     def __init__(self, description: str) -> None:
-        """Create a runner. `description` names its calls in error messages, such as "the lookup of its name"."""
+        """Create a runner.
+
+        `description` is a noun phrase for the blocking call, used in error messages. An example is "the DNS lookup".
+        """
         self._description = description
         self.busy = False
         """Whether a call is running or hung."""
@@ -52,7 +57,7 @@ class DedicatedThread:
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         try:
-            # `threading.Thread.start` would block until the thread runs.
+            # Use the low-level API, because `threading.Thread.start` blocks until the new thread is running.
             start_new_thread(self._call_in_thread, (loop, future, function, arguments))
         except RuntimeError as error:  # The machine cannot create another thread.
             self.busy = False
@@ -82,7 +87,7 @@ class DedicatedThread:
 
 
 async def shielded(future: asyncio.Future[T]) -> T:
-    """Await a future like `asyncio.shield`, but do not log a traceback if it fails after the caller was cancelled."""
+    """Await a future like `asyncio.shield`, but log nothing if the future fails after the caller was cancelled."""
     future.add_done_callback(_mark_exception_retrieved)
     return await asyncio.shield(future)
 
@@ -93,10 +98,10 @@ def _mark_exception_retrieved(future: asyncio.Future[Any]) -> None:
 
 
 async def run_blocking(function: Callable[..., T], *arguments: Any) -> T:
-    """Run a function in the thread pool for faults.
+    """Run a function in the thread pool for injecting and reverting faults.
 
-    Cancellation is deferred until the function has returned. The caller thus keeps its locks, and the function never
-    continues unnoticed.
+    If the caller is cancelled, `CancelledError` is raised only after the function has returned. The caller therefore
+    holds its locks for as long as the function runs, and the function is never left running in the background.
     """
     future = asyncio.get_running_loop().run_in_executor(_FAULT_THREAD_POOL, function, *arguments)
     try:
@@ -119,9 +124,10 @@ class Batcher(Generic[A, T]):
         self._task: asyncio.Task[None] | None = None
 
     async def submit(self, item: A) -> T:
-        """Add an item to the next batch, and return its result or raise its exception.
+        """Add an item to the next batch, and return the item's result or raise its exception.
 
-        Once the batch has started, cancellation is deferred until the batch has finished.
+        If the caller is cancelled after the batch has started, `CancelledError` is raised only when the batch has
+        finished.
         """
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         entry = item, future
@@ -155,5 +161,5 @@ class Batcher(Generic[A, T]):
         finally:
             self._task = None
             for _, future in (*batch, *self._pending):
-                # Futures are still pending only if this task was cancelled because the event loop is closing.
+                # A future can be unresolved here only if the closing event loop has cancelled this task.
                 future.cancel()

@@ -1,7 +1,7 @@
 """Safety checks for the executables in the plug-in directory, which experiments may run by name.
 
-The *peer* is the raftchaos daemon. Its watchdog process, the reaper, imports this module, so the module uses only the
-standard library.
+The *peer* is the raftchaos daemon. Its watchdog process imports this module and must stay small, so this module must
+not import third-party packages.
 """
 
 from __future__ import annotations
@@ -58,8 +58,8 @@ def run_as_owner_options(path: Path) -> tuple[dict[str, Any], dict[str, str]]:
 def validate_executable(path: Path, *, for_owner: bool = False) -> str | None:
     """Return the reason why an executable is unsafe to run, or None if it is safe.
 
-    It is safe if only root and the current user can change it. With `for_owner`, a peer that runs as root also accepts
-    a file that belongs to another user.
+    The executable is safe if only root and the current user can change it. If `for_owner` is true and this process runs
+    as root, a file that belongs to another user is also accepted, because it will run as that user.
     """
     trusted_uids = (0, os.geteuid())
     allows_any_file_owner = for_owner and os.geteuid() == 0

@@ -1,12 +1,13 @@
 """The sandbox for processes that handle untrusted input, such as responses from the services under test.
 
-These are the children of the *peer* (the raftchaos daemon) that run probes (health checks), hooks, loads (generated
-traffic) and notifiers.
+The *peer* is the raftchaos daemon. It uses the sandbox for the child processes that run health checks, hooks, load
+generators and notifiers.
 
-Such a process gives up its privileges in two steps. After `drop_privileges`, it is an unprivileged user and can open
-only what any user can. After `seal`, it can use only the file descriptors that it already has. Anything that it needs
-later is opened by helpers (privilege separation). The process creates these helpers with `fork_helper` before sealing,
-and each helper keeps the privileges that the process had at that moment.
+A sandboxed process gives up its privileges in two steps. After `drop_privileges`, it runs as an unprivileged user and
+can open only what any user can. After `seal`, it cannot open anything, and can use only the file descriptors that it
+already has. Helper processes open whatever it needs later (privilege separation). The sandboxed process creates these
+helpers with `fork_helper` before it calls `seal`. Each helper keeps the privileges that its parent had at the time of
+the fork.
 
 `python -m raftchaos.subprocesses.sandbox` prints which protections work on this machine. This module uses only the
 standard library.
@@ -31,16 +32,17 @@ from typing import Final
 from raftchaos.subprocesses import seccomp, spawn
 
 SANDBOX_UID: Final = 61_000
-"""The user and group id of sandboxed processes when the peer runs as root.
+"""The user and group ID of sandboxed processes when the peer runs as root.
 
-No distribution or container assigns this id, so firewall rules can refer to it.
+No Linux distribution or container assigns this ID, so a firewall rule that matches it applies only to the sandbox.
 """
 
 Protections = dict[str, str]
-"""For each protection by name, the reason why it is unavailable here, or an empty string if it is active."""
+"""A mapping from the name of each protection to the reason why it is unavailable, or to "" if it is active."""
 
-_MAX_MEMORY_BYTES: Final = 2 * 1024**3  # Ten loads with all of their requests open use about half of this.
+_MAX_MEMORY_BYTES: Final = 2 * 1024**3  # Ten load generators at their limit of open requests use about half.
 _REQUIRED_CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7}
+"""The capabilities that the peer needs in order to use the sandbox user, each with its bit number."""
 # Descriptors up to this one are the standard streams.
 _STDERR_FD: Final = 2
 _SELF_TEST_TIMEOUT_SECONDS: Final = 20.0
@@ -53,7 +55,7 @@ _SYS_LANDLOCK_CREATE_RULESET = 444
 _SYS_LANDLOCK_RESTRICT_SELF = 446
 _LANDLOCK_CREATE_RULESET_VERSION = 1
 _LANDLOCK_FILE_ACCESS_MASKS: Final = (0x1FFF, 0x3FFF, 0x7FFF, 0x7FFF, 0xFFFF)
-"""The mask of all file access rights that Landlock can deny, for each ABI version from 1."""
+"""The mask of all file access rights that Landlock can deny, for ABI versions 1, 2 and so on."""
 _LANDLOCK_NETWORK_ABI: Final = 4
 _LANDLOCK_TCP_BIND_AND_CONNECT: Final = 0b11
 _LANDLOCK_SCOPE_ABI: Final = 6
@@ -76,9 +78,9 @@ def drop_privileges() -> Protections:
 
 
 def seal() -> Protections:
-    """Restrict this process to computing and to using its open file descriptors.
+    """Restrict this process so that it can only compute and use the file descriptors that are already open.
 
-    The process must have a single thread. It is killed when its parent exits.
+    The process must have a single thread. After this call, the kernel kills the process when its parent exits.
     """
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
@@ -136,16 +138,16 @@ def detect_protections() -> Protections:
 
 def _apply_protections(steps: dict[str, Callable[[], None]]) -> Protections:
     protections = dict.fromkeys(steps, "")
-    for name, apply in steps.items():
+    for name, apply_protection in steps.items():
         try:
-            apply()
+            apply_protection()
         except OSError as error:
             protections[name] = error.strerror or str(error)
     return protections
 
 
 def _switch_to_sandbox_user() -> None:
-    """Switch to the sandbox user, provided that the main process can still kill this process afterward."""
+    """Switch to the sandbox user, provided that the peer has the capabilities to do so and to kill this process."""
     if os.geteuid() != 0:
         raise OSError(0, "the peer is not root, so sandboxed processes run as the peer's user")
     effective_capabilities = int(Path("/proc/self/status").read_text().partition("CapEff:")[2].split()[0], 16)
@@ -162,7 +164,8 @@ def _switch_to_sandbox_user() -> None:
 def _drop_capabilities() -> None:
     """Drop the capabilities that systemd or a container may have granted to a user other than root.
 
-    Clearing the effective and permitted sets is enough, because the other sets cannot grant anything without them.
+    Clearing the effective, permitted and inheritable sets is enough. The remaining capability sets cannot grant
+    anything on their own.
     """
     _call_libc(
         "capset",
@@ -181,20 +184,27 @@ def _set_resource_limits() -> None:
         capped_value = value if hard == resource.RLIM_INFINITY else min(value, hard)
         resource.setrlimit(limit, (capped_value, capped_value))
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))  # A load needs thousands of connections.
+    # A load generator needs thousands of connections.
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
 def _apply_landlock() -> None:
     """Deny everything that this kernel's Landlock can deny, as a second line of defense behind seccomp."""
     libc = ctypes.CDLL(None, use_errno=True)
-    version = libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, 0, _LANDLOCK_CREATE_RULESET_VERSION)
-    if version < 1:
+    abi_version = libc.syscall(_SYS_LANDLOCK_CREATE_RULESET, None, 0, _LANDLOCK_CREATE_RULESET_VERSION)
+    if abi_version < 1:
         raise OSError(0, "this kernel has no Landlock")
-    file_access = _LANDLOCK_FILE_ACCESS_MASKS[min(version, len(_LANDLOCK_FILE_ACCESS_MASKS)) - 1]
-    network_access = _LANDLOCK_TCP_BIND_AND_CONNECT if version >= _LANDLOCK_NETWORK_ABI else 0
-    scopes = _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS if version >= _LANDLOCK_SCOPE_ABI else 0
-    rules = struct.pack("QQQ", file_access, network_access, scopes)
-    ruleset_fd = _call_libc("syscall", _SYS_LANDLOCK_CREATE_RULESET, ctypes.create_string_buffer(rules), len(rules), 0)
+    file_access = _LANDLOCK_FILE_ACCESS_MASKS[min(abi_version, len(_LANDLOCK_FILE_ACCESS_MASKS)) - 1]
+    network_access = _LANDLOCK_TCP_BIND_AND_CONNECT if abi_version >= _LANDLOCK_NETWORK_ABI else 0
+    scopes = _LANDLOCK_ABSTRACT_SOCKETS_AND_SIGNALS if abi_version >= _LANDLOCK_SCOPE_ABI else 0
+    ruleset_attributes = struct.pack("QQQ", file_access, network_access, scopes)
+    ruleset_fd = _call_libc(
+        "syscall",
+        _SYS_LANDLOCK_CREATE_RULESET,
+        ctypes.create_string_buffer(ruleset_attributes),
+        len(ruleset_attributes),
+        0,
+    )
     try:
         _call_libc("syscall", _SYS_LANDLOCK_RESTRICT_SELF, ruleset_fd, 0)
     finally:

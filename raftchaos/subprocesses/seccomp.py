@@ -1,7 +1,8 @@
-"""The seccomp(2) filter of a sandboxed process, which is an allowlist of system calls.
+"""The seccomp(2) filter of a sandboxed process. The filter is an allowlist of system calls.
 
 The process can compute, wait, and use the connections that it was given. It cannot open files, start processes, send
-signals or connect. A call that is not listed fails with ENOSYS, as it would on an older kernel.
+signals or make new connections. A system call that is not on the allowlist fails with ENOSYS, as if the kernel did not
+implement it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 ArgumentConditions = tuple[tuple[int, int, tuple[int, ...]], ...]
-"""Restrictions on arguments, each as the argument's index, a mask, and the values allowed after masking."""
+"""Conditions on the arguments of a system call. Each is (argument index, mask, values allowed after masking)."""
 
 
 class _Architecture(NamedTuple):
@@ -23,11 +24,11 @@ class _Architecture(NamedTuple):
     audit_arch: int
     """The architecture's AUDIT_ARCH value from linux/audit.h."""
     column: int
-    """The position of the architecture's system call numbers in the entries of `ALLOWED_SYSCALLS`."""
+    """The index of this architecture's system call number in `_SYS_SECCOMP` and in each value of `ALLOWED_SYSCALLS`."""
 
 
 _ARCHITECTURES: Final = {"x86_64": _Architecture(0xC000003E, 0), "aarch64": _Architecture(0xC00000B7, 1)}
-_SYS_SECCOMP: Final = (317, 277)  # On x86_64 and aarch64.
+_SYS_SECCOMP: Final = (317, 277)  # The number of the seccomp system call on x86_64 and on aarch64.
 _SECCOMP_SET_MODE_FILTER: Final = 1
 _SECCOMP_FILTER_FLAG_TSYNC: Final = 1
 
@@ -36,7 +37,7 @@ _UNAVAILABLE: Final = -1
 _ALL_BITS: Final = 0xFFFF_FFFF
 """The mask that compares a whole argument."""
 _MSG_FASTOPEN: Final = 0x2000_0000
-"""A flag that must be denied, because sending with it can connect and disconnect a socket."""
+"""A send flag that must be denied, because it lets `sendto` and `sendmsg` connect or disconnect a socket."""
 
 ALLOWED_SYSCALLS: Final[Mapping[str, tuple[int, int, ArgumentConditions]]] = {
     # I/O on existing connections, with the most frequent calls first
@@ -59,7 +60,7 @@ ALLOWED_SYSCALLS: Final[Mapping[str, tuple[int, int, ArgumentConditions]]] = {
     "setsockopt": (54, 208, ((1, _ALL_BITS, (1, 6)), (2, _ALL_BITS, (9, 1)))),  # SO_KEEPALIVE, TCP_NODELAY
     "socketpair": (53, 199, ((0, _ALL_BITS, (1,)), (1, 0xF, (1,)))),  # Unix stream sockets only
     "ioctl": (16, 29, ((1, _ALL_BITS, (0x5421, 0x5450, 0x5451)),)),  # FIONBIO, FIONCLEX, FIOCLEX
-    "fcntl": (72, 25, ((1, _ALL_BITS, (1, 2, 3, 4, 1030)),)),  # flags and duplication, but no signals
+    "fcntl": (72, 25, ((1, _ALL_BITS, (1, 2, 3, 4, 1030)),)),  # flags and duplication, but no signal setup
     # waiting
     "futex": (202, 98, ()),
     "epoll_create1": (291, 20, ()),
@@ -155,9 +156,10 @@ def _build_program(architecture: _Architecture) -> Iterator[bytes]:
 
 
 def _check_argument(argument: int, mask: int, values: tuple[int, ...]) -> Iterator[bytes]:
-    """Yield instructions that deny the call unless an argument has one of the allowed values.
+    """Yield instructions that deny the call unless the argument at index `argument` has one of `values` after masking.
 
-    Only the lower 32 bits are compared, because the kernel ignores the rest of these arguments.
+    Only the lower 32 bits are compared, because the kernel ignores the upper bits of every argument that is checked
+    here.
     """
     yield _instruction(_BPF_LOAD, _ARGUMENTS_OFFSET + _ARGUMENT_BYTES * argument)
     yield _instruction(_BPF_AND, mask)

@@ -1,16 +1,16 @@
 """Safe spawning of processes.
 
-The *peer* (the raftchaos daemon) often runs as root. Another user who owns its working directory, or a directory in its
-`PATH`, must not be able to choose the code that it runs. Therefore:
+The *peer* (the raftchaos daemon) often runs as root. Another user may own the peer's working directory, or a directory
+in its `PATH`. That user must not be able to choose which code the peer runs. Therefore:
 
-- The processes of raftchaos run the same code (`python_command`) with the environment of the user who started the peer
-  (`inherited_environment`).
-- Other programs come only from directories that only root and this user can change (`find_program`), and get few
-  environment variables (`minimal_environment`).
+- Child processes that are part of raftchaos run the same interpreter and code as their parent (`python_command`). They
+  get the environment of the user who started the peer (`inherited_environment`).
+- External programs must be in directories that only root and the current user can change (`find_program`).
+  They get only a few environment variables (`minimal_environment`).
 - All processes run in `/` by default, and inherit only the file descriptors that are passed explicitly.
 
-A lint rule forbids `subprocess` and similar APIs in all other modules. The reaper, a small watchdog process, imports
-this module, so the module uses only the standard library.
+A lint rule forbids `subprocess` and similar APIs in all other modules. The peer's watchdog process imports this module
+and must stay small, so this module uses only the standard library.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 Process = subprocess.Popen[bytes]
 
 _SYSTEM_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
-"""The directories that are trusted without a check, because a container may not map their owner to root."""
+"""The directories that are trusted without a check, because inside a container their owner might not appear as root."""
 _SBIN_DIRECTORIES: Final = ("/usr/local/sbin", "/usr/sbin", "/sbin")
 """The directories that are always searched, although most users do not have them in their `PATH`."""
 _PASSED_VARIABLES: Final = frozenset({"HOME", "USER", "LOGNAME", "LANG", "LANGUAGE", "TZ", "TMPDIR"})
@@ -52,9 +52,9 @@ _RUNTIME_PREFIXES: Final = (
 _STDERR_FD: Final = 2
 """The highest file descriptor of the standard streams."""
 _KILL_TIMEOUT_SECONDS: Final = 1.0
-"""The time to wait for a killed process to exit. A process that is blocked on a disk takes longer."""
+"""The time to wait for a killed process to exit. The wait is limited because a process can hang on disk I/O."""
 _MAX_SYMLINKS: Final = 40
-"""The number of symbolic links that the kernel follows in one path."""
+"""The maximum number of symbolic links that the kernel follows when it resolves a path."""
 _OUTPUT_DRAIN_SECONDS: Final = 0.05
 """The time to read the remaining output after a process has exited."""
 _SOURCE_ROOT: Final = os.path.abspath(f"{__file__}/../../..")
@@ -63,7 +63,8 @@ _SOURCE_ROOT: Final = os.path.abspath(f"{__file__}/../../..")
 def python_command(*arguments: str) -> list[str]:
     """Return the command that runs this interpreter with arguments such as `-m MODULE`.
 
-    The child imports neither from the working directory (`-P`) nor from locations that this process ignores.
+    The child does not import from the working directory (`-P`). If this process ignores the `PYTHON*` variables (`-E`)
+    or the user's site-packages (`-s`), so does the child.
     """
     isolation_flags = []
     if sys.flags.ignore_environment:
@@ -79,7 +80,7 @@ def inherited_environment(extra: Mapping[str, str] | None = None) -> dict[str, s
 
 
 def _with_python_path(environment: dict[str, str]) -> dict[str, str]:
-    """Make the entries of PYTHONPATH absolute, and put this source tree first unless it is installed.
+    """Make the entries of PYTHONPATH absolute, and put raftchaos's source tree first unless it is in site-packages.
 
     Empty entries, which a stray colon produces, are dropped because they would mean the working directory.
     """
@@ -102,10 +103,11 @@ def sandbox_environment() -> dict[str, str]:
 
 
 def minimal_environment(extra: Mapping[str, str] | None = None) -> dict[str, str]:
-    """Return the environment for an external program, which never includes a raftchaos access token.
+    """Return the environment for an external program. It never includes a raftchaos access token.
 
-    It holds the user, the locale, basic directories, the `RAFTCHAOS_*` variables by which raftchaos can find the
-    process again, and `extra`.
+    The environment holds the variables for the user's name, the locale, and the home and temporary directories, as well
+    as a trusted `PATH` and `extra`. It also holds the `RAFTCHAOS_*` variables, which raftchaos uses to recognize the
+    processes that it has started.
     """
     passed_variables = {
         name: value
@@ -174,7 +176,7 @@ async def start_async(
 async def wait_for_output(process: asyncio.subprocess.Process, max_bytes: int) -> str:
     """Wait for a process to exit, and return the last `max_bytes` of its output as text.
 
-    This does not wait for the end of the output, which the process's children may keep open. Cancellation kills the
+    This function does not wait for EOF, because the process's children may keep the pipe open. Cancellation kills the
     whole process group.
     """
     import asyncio
@@ -214,13 +216,13 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
 
 
 def reset_inherited_state() -> None:
-    """Repair harmful inherited state: closed standard streams, leaked file descriptors and signal settings."""
+    """Undo harmful state inherited from the parent: closed standard streams, leaked descriptors and signal settings."""
     # Fill closed standard streams with /dev/null. Otherwise the next file to be opened could become standard error, and
     # child processes would write their logs into it.
     while (null_fd := os.open(os.devnull, os.O_RDWR)) <= _STDERR_FD:
         continue
     os.close(null_fd)
-    # uvloop passes every inheritable descriptor on to child processes.
+    # Mark the other descriptors as non-inheritable, because uvloop passes all inheritable ones to child processes.
     for fd in map(int, os.listdir("/proc/self/fd")):
         with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
             os.set_inheritable(fd, fd <= _STDERR_FD)
@@ -266,9 +268,10 @@ def _search_path() -> tuple[str, ...]:
 
 @functools.lru_cache(4)
 def trusted_directories(path: str) -> tuple[str, ...]:
-    """Return the directories of a `PATH` to which no other user can add a program, plus the `sbin` directories.
+    """Return the trusted directories of the `PATH` value `path`, followed by the `sbin` directories.
 
-    Caching the result is safe, because only root and this user can change those directories.
+    A directory is trusted if no other user can add a program to it. Caching the result is safe, because only root and
+    the current user can change such a directory.
     """
     trusted = [
         directory
@@ -279,7 +282,10 @@ def trusted_directories(path: str) -> tuple[str, ...]:
 
 
 def _is_trusted_directory(directory: str) -> bool:
-    """Return whether no other user can add a program to this directory. Sticky directories like /tmp fail."""
+    """Return whether only root and the current user can add a program to this directory.
+
+    A directory that others can write to is not trusted even if it has the sticky bit, as /tmp does.
+    """
     if not os.path.isabs(directory) or is_replaceable_by_others(Path(directory)):
         return False
     return not os.stat(directory).st_mode & (stat.S_IWGRP | stat.S_IWOTH)

@@ -1,7 +1,8 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
 The *analyst* is the child process that detects anomalies and makes forecasts. An *insight* is a forecast for half an
-hour ahead. It is *pending* until that time has passed, and *due* afterward.
+hour ahead. An insight is *pending* until that half hour has passed, and *due* afterward, when it can be compared with
+the actual value.
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
@@ -31,20 +32,24 @@ def analytics_families(report: AnalystReport, health: HealthScore | None, counts
     """Yield every analytics family, even if the report is empty because the analyst is down or has not started."""
     yield by_label("raftchaos_chaos_events_total", counts.events)
     anomaly_counts: dict[tuple[str, ...], int] = {
-        (kind, severity, "true" if expected else "false"): count for kind, severity, expected, count in report.anomalies
+        (anomaly_type, severity, "true" if is_explained_by_fault else "false"): count
+        for anomaly_type, severity, is_explained_by_fault, count in report.anomalies
     }
     label_sets = product(map(str, AnomalyType), SEVERITIES, ("true", "false"))
     yield family("raftchaos_anomalies_total", [(labels, anomaly_counts.get(labels, 0)) for labels in label_sets])
     yield histogram_from_ms("raftchaos_detection_seconds", LogHistogram.unpack(report.detection_delays))
     yield unlabeled("raftchaos_chaos_impact_severity", report.max_severity)
-    points = {factor.component: factor.points for factor in health.factors} if health else {}
+    scores_by_component = {factor.component: factor.points for factor in health.factors} if health else {}
     if health and health.score is not None:
-        points[TOTAL] = health.score
-    yield by_label("raftchaos_health_score", {name: points.get(name, math.nan) for name in HEALTH_COMPONENTS})
+        scores_by_component[TOTAL] = health.score
+    yield by_label(
+        "raftchaos_health_score",
+        {component: scores_by_component.get(component, math.nan) for component in HEALTH_COMPONENTS},
+    )
     yield unlabeled("raftchaos_predictions_total", report.predictions)
     yield from _forecast_families(report)
     yield _decomposition_family(report)
-    dropped_by_reason = {name: report.dropped_events.get(name, 0) for name in ("queue", "late", "ahead")}
+    dropped_by_reason = {reason: report.dropped_events.get(reason, 0) for reason in ("queue", "late", "ahead")}
     yield by_label("raftchaos_recording_dropped_total", dropped_by_reason)
 
 
@@ -70,6 +75,7 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
     yield _by_metric(
         "raftchaos_forecast_actual", FORECAST_METRICS, {metric: insight.actual for metric, insight in due_insights}
     )
+    # The probability that each resource will be exhausted within half an hour.
     crossing_probabilities = {
         metric: insight.crossing_probability for metric, insight in report.pending_insights.items()
     }
@@ -77,6 +83,7 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
 
 
 def _decomposition_family(report: AnalystReport) -> Family:
+    """Return the family that splits the latest value of each forecast metric into trend, season and remainder."""
     samples: list[tuple[tuple[str, ...], float]] = []
     for metric, component in product(FORECAST_METRICS, COMPONENTS):
         latest = report.components.get(metric)
@@ -85,5 +92,5 @@ def _decomposition_family(report: AnalystReport) -> Family:
 
 
 def _by_metric(name: str, metrics: Sequence[str], values: Mapping[str, float | None]) -> Family:
-    """Return a family with a sample for each metric, which is NaN if `values` has none."""
+    """Return the family `name`, with a series for each of the forecast `metrics`. A missing value becomes NaN."""
     return by_label(name, {metric: math.nan if (value := values.get(metric)) is None else value for metric in metrics})

@@ -2,11 +2,11 @@
 
 Each *peer* (a running `raftchaos peer`) writes its own trail, with a record for each audited command of the Raft log.
 Records are queued as commands are applied. A worker thread writes them a few times per second, so that nothing waits
-for the disk. If the peer is killed before a write, it produces the records again when it replays the Raft log at its
-next start.
+for the disk. If the peer is killed while records are still queued, it recreates them at its next start, when it replays
+the Raft log.
 
-A *gap* line marks records that are lost for good. This happens if a snapshot has replaced that part of the log, or if
-writing the records failed.
+Each line of a file is either a record or a *gap*, which marks records that are permanently lost. Records are lost if
+writing them fails, or if a snapshot replaces their part of the Raft log before they are written.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class AuditFile:
         self._on_lost = on_lost
         self._queue: deque[tuple[int, AuditLine]] = deque()
         self._has_records = asyncio.Event()
-        self._lock = threading.Lock()  # A write in the worker thread may outlive a cancelled `flush`.
+        self._lock = threading.Lock()  # The worker thread may still be writing after `flush` is cancelled.
         self._last_write_failed = False
         self._fd = -1
         self._size = 0
@@ -70,7 +70,8 @@ class AuditFile:
         """Queue a record, unless it is already in the trail or the queue is full.
 
         Args:
-            previous_index: The Raft index of the preceding record, by which gaps are detected.
+            previous_index: The Raft index of the record that should precede this one. If that record was never written,
+                a gap is written before this one.
         """
         if record.index <= self._last_queued_index:
             return
@@ -94,7 +95,10 @@ class AuditFile:
         self._report_losses(*await asyncio.to_thread(self._write_queued))
 
     async def read(self, after: int | None, limit: int) -> list[AuditLine]:
-        """Return up to `limit` lines after the Raft index `after`, oldest first. With None, return the newest lines."""
+        """Return up to `limit` lines that follow the Raft index `after`, oldest first.
+
+        If `after` is None, return the newest `limit` lines.
+        """
         await self.flush()
         if after is None:
             return await asyncio.to_thread(self._read_newest, limit)
@@ -118,9 +122,9 @@ class AuditFile:
     # ---- Writing, in the worker thread
 
     def _write_queued(self) -> tuple[int, OSError | None]:
-        """Write the queued records, and return the number that could not be written and the last error.
+        """Write the queued records. Return the number of records that could not be written, and the last error.
 
-        The next successful write marks the gap.
+        If records are lost, the next successful write adds a gap line for them.
         """
         lost_lines = 0
         last_error = None
@@ -136,7 +140,7 @@ class AuditFile:
 
     def _append(self, batch: list[tuple[int, AuditLine]]) -> None:
         if self._size >= limits.MAX_AUDIT_FILE_BYTES:
-            # Rotation fails if no file descriptor is available. Continue in the old file then.
+            # Rotation fails if no file descriptor is available. In that case, keep writing to the current file.
             with contextlib.suppress(OSError):
                 self._rotate()
         lines = []
@@ -157,7 +161,10 @@ class AuditFile:
     # ---- Files
 
     def _files(self) -> list[Path]:
-        """Return the files, oldest first. A crash may leave a file both plain and compressed; it is listed once."""
+        """Return the paths of the trail's files, oldest first.
+
+        After a crash, a file may exist in both plain and compressed form. Only the compressed form is returned.
+        """
         paths = sorted(self._folder.glob("[0-9]" * _NUMBER_DIGITS + ".jsonl*"))
         by_number = {path.name[:_NUMBER_DIGITS]: path for path in paths}
         return [path for path in by_number.values() if path.suffix in (".jsonl", _COMPRESSED_SUFFIX)]
@@ -193,7 +200,7 @@ class AuditFile:
             old_file.unlink(missing_ok=True)
         if files and files[-1].suffix != _COMPRESSED_SUFFIX:
             previous = files[-1]
-            # The disk may be full, and an uncompressed file is just as valid.
+            # Compression can fail if the disk is full. The file then stays uncompressed, which readers also accept.
             with contextlib.suppress(OSError, HostEnvironmentError):
                 compressed = gzip.compress(previous.read_bytes(), _GZIP_LEVEL)
                 write_atomically(previous.with_name(previous.name + _COMPRESSED_SUFFIX), compressed)
@@ -209,7 +216,7 @@ class AuditFile:
         return lines[-limit:]
 
     def _read_after(self, after: int, limit: int) -> list[AuditLine]:
-        files = [path for path in self._files() if path.stat().st_size]  # A new file is still empty.
+        files = [path for path in self._files() if path.stat().st_size]  # Skip a newly created, empty file.
         # Skip a file if the next one starts early enough to contain everything after `after`.
         while len(files) > 1:
             next_file_start = next(map(_last_index_of, _read_lines(files[1])), 0)

@@ -22,7 +22,10 @@ def _empty_histogram(name: str) -> FixedBucketHistogram:
 
 
 class PeerCounters(Meter):
-    """A `Meter` that keeps its measurements for Prometheus. Every known label value has a series from the start."""
+    """A store of measurements for Prometheus. Components report them through the `Meter` interface.
+
+    The counters for all known label values start at zero, so that their series exist before anything is counted.
+    """
 
     def __init__(self) -> None:
         self.heartbeats: dict[str, int] = {}
@@ -42,7 +45,7 @@ class PeerCounters(Meter):
         self.step_durations = {result: _empty_histogram("raftchaos_step_duration_seconds") for result in STEP_RESULTS}
 
     def heartbeat(self, node: str) -> None:
-        """Count a ping from a node that this peer has answered as the leader."""
+        """Count a heartbeat that this peer, as the Raft leader, has received from `node` and answered."""
         self.heartbeats[node] = self.heartbeats.get(node, 0) + 1
 
     def step_failed(self) -> None:
@@ -54,7 +57,11 @@ class PeerCounters(Meter):
         increment(self.injections, fault, 1)
 
     def fault_effect(self, fault: str, touched: int) -> None:
-        """Add the number of requests, connections or other units that a finished fault affected (`touched`)."""
+        """Add to the total effect of a fault type, after a fault of that type has ended.
+
+        Args:
+            touched: The number of requests, connections or other units that the fault affected.
+        """
         increment(self.effects, fault, max(touched, 0))
 
     def revert_failed(self, fault: str) -> None:
@@ -92,12 +99,12 @@ class PeerCounters(Meter):
             self.task_durations[mode].observe(seconds)
 
     def step_ended(self, result: str, seconds: float) -> None:
-        """Record the time from the planning of a step until its end."""
+        """Record the duration of a step, from when its first run was scheduled until its last run ended."""
         if result in self.step_durations:
             self.step_durations[result].observe(seconds)
 
     def event(self, event_type: str) -> None:
-        """Count an applied event of the given type."""
+        """Count a cluster event of the given type, which this peer has applied to the replicated state."""
         increment(self.events, event_type, 1)
 
     def loop_late(self, seconds: float) -> None:

@@ -1,6 +1,6 @@
-"""Renders all metrics of a *peer* (a running `raftchaos peer`) in the Prometheus text format.
+"""Rendering of all metrics of a *peer* (a running `raftchaos peer`) in the Prometheus text format.
 
-A *family* is a metric with all of its series. The `catalogue` package declares each one.
+A *family* is a metric with all of its series. The `catalogue` package declares every family.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from raftchaos.telemetry.task_series import TaskSeries
 
 
 class MetricsExporter:
-    """The exporter of the metrics of all of a peer's processes. Call it from the event loop's thread."""
+    """The exporter of a peer's metrics, including those of its child processes. Use it in the event loop's thread."""
 
     def __init__(self, source: MetricsSource, clock: Clock, counts: PeerCounters) -> None:
         self._registry = CollectorRegistry(auto_describe=False)

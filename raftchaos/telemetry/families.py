@@ -35,7 +35,7 @@ def unlabeled(name: str, value: float) -> Family:
 
 def by_label(name: str, values: Mapping[str, float]) -> Family:
     """Return a counter or gauge with one label. `values` maps each label value to the value of its series."""
-    return family(name, [((key,), value) for key, value in values.items()])
+    return family(name, [((label_value,), value) for label_value, value in values.items()])
 
 
 def histogram(name: str, buckets: FixedBucketHistogram) -> Family:
@@ -46,18 +46,23 @@ def histogram(name: str, buckets: FixedBucketHistogram) -> Family:
 def histograms(name: str, values: Mapping[Sequence[str], FixedBucketHistogram]) -> Family:
     """Return a family with one histogram for each combination of label values."""
     metric_family = _empty_histogram(name)
-    for labels, buckets in values.items():
-        _add_histogram(metric_family, labels, buckets.bounds, buckets.cumulative(), buckets.total)
+    for labels, series_histogram in values.items():
+        _add_histogram(
+            metric_family, labels, series_histogram.bounds, series_histogram.cumulative(), series_histogram.total
+        )
     return metric_family
 
 
 def histogram_from_ms(name: str, histogram_ms: LogHistogram) -> Family:
-    """Return an unlabeled histogram in seconds, converted from another process's histogram in milliseconds."""
+    """Return an unlabeled histogram in seconds, converted from a histogram in milliseconds."""
     return histograms_from_ms(name, {(): histogram_ms})
 
 
 def histograms_from_ms(name: str, values: Mapping[Sequence[str], LogHistogram]) -> Family:
-    """Return a family of histograms in seconds, given a millisecond histogram per combination of label values."""
+    """Return a family of histograms in seconds.
+
+    `values` maps each combination of label values to a histogram in milliseconds.
+    """
     metric_family = _empty_histogram(name)
     bounds = BY_NAME[name].buckets
     for labels, histogram_ms in values.items():

@@ -2,8 +2,9 @@
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 
-The *undo journal* records the faults that should be active, the *wanted* faults. A periodic *drift check* compares them
-with the *observed* faults, which are really active on the machine.
+The *wanted* faults are those that should be active according to the *undo journal*, the file that records how to revert
+each fault. The *observed* faults are those that are actually active on the machine. A periodic *drift check* compares
+the two sets.
 """
 
 from __future__ import annotations
@@ -28,8 +29,9 @@ from raftchaos.telemetry.families import (
 )
 from raftchaos.telemetry.source import MetricsSource
 
-# The drift check gives each fault a mark that says how the undo journal and the machine disagree about it. An empty
-# mark means that they agree.
+# The drift check gives each fault a `mark`, which is empty if the fault is both wanted and observed. MISSING means
+# wanted but not observed, and LEFT_OVER means observed but not wanted. UNREADABLE means that the check could not tell
+# whether the fault is active.
 _MARKS_OF_WANTED_FAULTS = ("", ObservedFault.MISSING, ObservedFault.UNREADABLE)
 _MARKS_OF_OBSERVED_FAULTS = ("", ObservedFault.LEFT_OVER)
 
@@ -42,6 +44,8 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
     yield by_label("raftchaos_revert_failures_total", counts.failed_reverts)
     yield histogram("raftchaos_revert_seconds", counts.revert_durations)
     yield _count_by_fault_type("raftchaos_active_faults", (active.fault for active in source.active_faults()))
+    # Despite its name, `drift_check.observed` lists every fault that was checked, including the missing ones. `journal`
+    # is true if the undo journal lists the fault.
     wanted_types = (
         checked.fault for checked in drift_check.observed if checked.journal and checked.mark in _MARKS_OF_WANTED_FAULTS
     )
@@ -53,17 +57,21 @@ def fault_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Fami
 
 
 def traffic_families(traffic: TrafficTotals) -> Iterator[Family]:
-    """Yield the families for the proxies' traffic counters. An *operation* is a named command or query."""
+    """Yield the families for the proxies' traffic counters.
+
+    An *operation* is a kind of database or broker request, such as `GET` or `update orders`.
+    """
     yield by_label("raftchaos_requests_total", traffic.requests)
     yield unlabeled("raftchaos_oldest_request_seconds", traffic.oldest_pending_seconds)
     yield histogram_from_ms("raftchaos_latency_observed_seconds", traffic.request_latencies)
     yield histogram_from_ms("raftchaos_latency_injected_seconds", traffic.injected_delays)
     yield unlabeled("raftchaos_rate_limit_violations_total", traffic.rate_limited)
     yield by_label("raftchaos_endpoint_affected_total", {OTHER: 0, **traffic.affected_by_endpoint})
-    protocols = {**dict.fromkeys(PROTOCOLS, 0), OTHER: 0}
+    counts_by_protocol = {**dict.fromkeys(PROTOCOLS, 0), OTHER: 0}
     for protocol, count in traffic.protocols.items():
-        increment(protocols, protocol, count)
-    yield by_label("raftchaos_protocol_events_total", protocols)
+        increment(counts_by_protocol, protocol, count)
+    yield by_label("raftchaos_protocol_events_total", counts_by_protocol)
+    # Always export the catch-all series, which counts operations once there are too many distinct names.
     operations = {
         (OTHER_OPERATIONS, OTHER_OPERATIONS): Operation(OTHER_OPERATIONS, OTHER_OPERATIONS, 0, 0, LogHistogram())
     }

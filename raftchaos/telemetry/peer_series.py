@@ -1,7 +1,7 @@
 """The metric families for the cluster's nodes, Raft, notifications and this peer's processes.
 
-A *peer* is the running `raftchaos peer` of a node. Its *lease* is the time until which it may keep faults active
-without hearing from the leader. A *halt* is an emergency stop.
+A *peer* is a running `raftchaos peer`. A *node* is a peer's entry in the cluster's registry. A peer's *lease* is the
+time until which the peer may keep faults active without hearing from the leader. A *halt* is an emergency stop.
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
@@ -22,25 +22,35 @@ from raftchaos.telemetry.families import Family, by_label, family, histogram, un
 from raftchaos.telemetry.source import MetricsSource, ProcessUsage
 
 HASH_DIGITS = 12
-"""The number of hexadecimal digits of a hash that a float64 can hold exactly."""
+"""The number of leading hexadecimal digits of the state hash that are exported.
+
+Prometheus stores values as float64, which can hold this many digits exactly.
+"""
 
 
 def coordination_families(source: MetricsSource, counts: PeerCounters, now: float) -> Iterator[Family]:
-    """Yield the families for the nodes, the leader and this peer's lease. `now` comes from `Clock.boot()`."""
+    """Yield the families for the nodes, the leader and this peer's lease.
+
+    `now` is the current time in seconds since boot, from `Clock.boot()`.
+    """
     state = source.state
-    status = source.status()
+    raft_status = source.status()
     health = source.health()
     nodes = [state.nodes[name] for name in sorted(state.nodes)]
     yield family(
         "raftchaos_node_status",
-        [((node.name, label), float(node.status == label)) for node in nodes for label in NODE_STATUSES],
+        [
+            ((node.name, node_status), float(node.status == node_status))
+            for node in nodes
+            for node_status in NODE_STATUSES
+        ],
     )
     yield family("raftchaos_node_drained", [((node.name,), float(node.drained)) for node in nodes])
     for removed_node in counts.heartbeats.keys() - state.nodes.keys():
         del counts.heartbeats[removed_node]  # A removed node no longer has a series.
     yield by_label("raftchaos_node_heartbeat_total", {node.name: counts.heartbeats.get(node.name, 0) for node in nodes})
-    yield unlabeled("raftchaos_leader_term", status.term)
-    yield unlabeled("raftchaos_is_leader", status.role == "leader")
+    yield unlabeled("raftchaos_leader_term", raft_status.term)
+    yield unlabeled("raftchaos_is_leader", raft_status.role == "leader")
     yield unlabeled("raftchaos_leader_changes_total", counts.events[EventType.LEADER_CHANGED])
     yield unlabeled("raftchaos_ready", health.live and health.ready)
     yield unlabeled("raftchaos_halted", state.halted or bool(source.local_halts()))
@@ -76,6 +86,7 @@ def raft_families(source: MetricsSource, counts: PeerCounters) -> Iterator[Famil
     yield histogram("raftchaos_raft_snapshot_seconds", counts.snapshot_durations)
     yield histogram("raftchaos_raft_tick_late_seconds", counts.tick_delays)
     yield unlabeled("raftchaos_raft_election_timeout_seconds", replica_metrics.election_timeout)
+    # The checkpoint is the Raft index at which the replicated state was last hashed, and the resulting hash.
     index, digest = source.checkpoint
     yield unlabeled("raftchaos_raft_state_hash_index", index)
     yield unlabeled("raftchaos_raft_state_hash", int(digest[:HASH_DIGITS] or "0", 16))

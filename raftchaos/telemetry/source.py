@@ -1,4 +1,4 @@
-"""The interface through which the metrics exporter reads the current values of a peer at a scrape.
+"""The interface through which the metrics exporter reads a peer's current values when Prometheus scrapes them.
 
 A *peer* is a running `raftchaos peer`: a main process and its child processes.
 """
@@ -30,7 +30,10 @@ class ProcessUsage:
 
 
 class MetricsSource(Protocol):
-    """A peer as the exporter sees it. Every member is cheap, does no I/O, and runs in the event loop's thread."""
+    """The exporter's view of a peer.
+
+    All properties and methods are cheap, do no I/O, and are called in the event loop's thread.
+    """
 
     @property
     def name(self) -> str: ...
@@ -50,12 +53,12 @@ class MetricsSource(Protocol):
 
     @property
     def checkpoint(self) -> tuple[int, str]:
-        """The Raft index and the hash of the most recently hashed state."""
+        """The Raft index at which the replicated state was last hashed, and the resulting hash."""
         ...
 
     @property
     def lease(self) -> Lease:
-        """The time until which this peer may keep its faults active without hearing from the leader."""
+        """This peer's lease, which says how long the peer may keep faults active without hearing from the leader."""
         ...
 
     @property
@@ -70,7 +73,7 @@ class MetricsSource(Protocol):
 
     @property
     def drift_report(self) -> DriftReport:
-        """The latest drift check, which compares the recorded faults with those that are really active."""
+        """The result of the latest drift check, which compares the faults that should be active with those that are."""
         ...
 
     def health_score(self) -> HealthScore | None: ...
@@ -82,7 +85,10 @@ class MetricsSource(Protocol):
         ...
 
     def replication_lag(self) -> Mapping[str, int]:
-        """Return the number of committed entries that each member has not yet confirmed to this leader."""
+        """Return the number of committed entries that each Raft member has not yet acknowledged.
+
+        Only the leader has this information.
+        """
         ...
 
     def health(self) -> PeerHealth: ...
@@ -94,9 +100,9 @@ class MetricsSource(Protocol):
         ...
 
     def processes(self) -> Mapping[str, ProcessUsage | None]:
-        """Return the resource usage of each process by component, or None for one that is down."""
+        """Return the resource usage of each process by name, such as `main`. A process that is down maps to None."""
         ...
 
     def restarts(self) -> Mapping[str, int]:
-        """Return the number of restarts of each child process, by component."""
+        """Return the number of restarts of each child process, by name."""
         ...

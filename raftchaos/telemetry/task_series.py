@@ -1,7 +1,7 @@
 """The metric families for tasks.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. Only the newest active and finished
-tasks get series of their own, which bounds the number of series.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node. To bound the number of series,
+per-task series are exported only for the newest active tasks and the newest finished tasks.
 
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
@@ -34,13 +34,17 @@ class _FinishedTaskStats:
     """The values that the metrics need from the summary of a finished task."""
 
     data: bytes
-    """The encoded summary. The cached values are valid as long as the state holds this same object."""
+    """The encoded summary from which the other fields were decoded.
+
+    Those fields are up to date as long as `ClusterState.finished_tasks` holds this very bytes object.
+    """
     status: str
     seconds: float
+    """The time from the task's start to its end, or 0 if it never started."""
 
 
 class TaskSeries:
-    """A builder of the task families, which caches the decoded summaries of finished tasks between scrapes."""
+    """A builder of the metric families for tasks. It caches the decoded summaries of finished tasks between scrapes."""
 
     def __init__(self) -> None:
         self._finished_stats: dict[str, _FinishedTaskStats] = {}
@@ -61,7 +65,7 @@ class TaskSeries:
         )
         yield from _progress_families(active_tasks, runs, newest_finished, now_ms)
         yield histograms(
-            "raftchaos_step_duration_seconds", {(name,): buckets for name, buckets in counts.step_durations.items()}
+            "raftchaos_step_duration_seconds", {(result,): buckets for result, buckets in counts.step_durations.items()}
         )
         yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
         yield unlabeled("raftchaos_blast_radius_nodes", len(nodes_of(runs_in_blast_radius(state))))
@@ -72,18 +76,18 @@ class TaskSeries:
         """Return the stats of all finished tasks, oldest first. Only new or changed summaries are decoded."""
         cache = self._finished_stats
         self._finished_stats = {}
-        for task, data in state.finished_tasks.items():
-            stats = cache.get(task)
-            if stats is None or stats.data is not data:
-                stats = _decode_stats(data)
-            self._finished_stats[task] = stats
+        for task_id, encoded_summary in state.finished_tasks.items():
+            stats = cache.get(task_id)
+            if stats is None or stats.data is not encoded_summary:
+                stats = _decode_stats(encoded_summary)
+            self._finished_stats[task_id] = stats
         return self._finished_stats
 
 
 def _decode_stats(data: bytes) -> _FinishedTaskStats:
-    task = decode_summary(data)
-    seconds = max(0, task.ended_ms - task.started_ms) / 1000 if task.started_ms else 0.0
-    return _FinishedTaskStats(data, str(task.status), seconds)
+    summary = decode_summary(data)
+    seconds = max(0, summary.ended_ms - summary.started_ms) / 1000 if summary.started_ms else 0.0
+    return _FinishedTaskStats(data, str(summary.status), seconds)
 
 
 def _newest_active_tasks(state: ClusterState) -> list[Task]:
@@ -108,11 +112,11 @@ def _count_by_status(state: ClusterState, finished: dict[str, _FinishedTaskStats
 
 def _status_samples(active_tasks: list[Task], newest_finished: dict[str, _FinishedTaskStats]) -> list[Sample]:
     statuses = {task.id: str(task.status) for task in active_tasks} | {
-        task: stats.status for task, stats in newest_finished.items()
+        task_id: stats.status for task_id, stats in newest_finished.items()
     }
     return [
-        ((task, status), float(status == current_status))
-        for task, current_status in statuses.items()
+        ((task_id, status), float(status == current_status))
+        for task_id, current_status in statuses.items()
         for status in TASK_STATUSES
     ]
 
@@ -128,22 +132,25 @@ def _progress_families(
         task.id: max(0, now_ms - task.started_ms) / 1000 if task.started_ms else 0.0 for task in active_tasks
     }
     yield by_label(
-        "raftchaos_orchestration_progress", {task: estimate.fraction for task, estimate in estimates.items()}
+        "raftchaos_orchestration_progress", {task_id: estimate.fraction for task_id, estimate in estimates.items()}
     )
     current_steps = {task.id: current_step(task, runs[task.id]) for task in active_tasks}
     yield by_label("raftchaos_orchestration_step", current_steps)
-    iterations = {task: max((run.id.iteration for run in task_runs), default=0) for task, task_runs in runs.items()}
+    iterations = {
+        task_id: max((run.id.iteration for run in task_runs), default=0) for task_id, task_runs in runs.items()
+    }
     yield by_label("raftchaos_orchestration_iteration", iterations)
-    durations = elapsed_seconds | {task: stats.seconds for task, stats in newest_finished.items()}
+    durations = elapsed_seconds | {task_id: stats.seconds for task_id, stats in newest_finished.items()}
     yield by_label("raftchaos_orchestration_duration_seconds", durations)
     yield family(
         "raftchaos_step_status",
-        [((task, status), counts[status]) for task, counts in step_counts.items() for status in STEP_STATUSES],
+        [((task_id, status), counts[status]) for task_id, counts in step_counts.items() for status in STEP_STATUSES],
     )
 
 
 def _completed_samples(state: ClusterState) -> list[Sample]:
     counts = {(result, mode): 0 for result in RESULTS for mode in MODES}
+    # Each key has the form "RESULT/MODE".
     for key, count in state.outcome_counts.items():
         result, _, mode = key.partition("/")
         labels = (result if result in RESULTS else OTHER, mode)

@@ -1,11 +1,11 @@
 """Fault injection for the test suites of other programs: the implementation of the pytest fixture `raftchaos`.
 
 A test opens *proxies* in front of its program's dependencies and injects *faults* with context managers. Each fault is
-an ordinary experiment on a local *peer* (a raftchaos server). The experiment is submitted when the `with` block begins,
-and canceled when the block ends. All calls are synchronous, so tests need no event loop.
+submitted as an ordinary chaos experiment to a local *peer* (a raftchaos server) when the `with` block begins. The
+experiment is canceled when the block ends. All calls are synchronous, so tests need no event loop.
 
 All processes of a test run, such as the workers of pytest-xdist, share that peer. A helper process, the *keeper*,
-starts the peer, and stops it after the last test process has left.
+starts the peer, and stops it after the last test process has disconnected.
 
 - `chaos` defines the fixture's class, and exports the types that tests use in annotations.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
@@ -13,5 +13,5 @@ starts the peer, and stops it after the last test process has left.
 - `shared_peer` connects a test process to the keeper.
 - `__main__` is the keeper.
 
-The fixture itself is registered in `raftchaos.pytest_plugin`, and docs/pytest.md is its manual.
+The fixture itself is registered in `raftchaos.pytest_plugin` and documented in docs/pytest.md.
 """

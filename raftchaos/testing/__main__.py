@@ -1,8 +1,8 @@
-"""The keeper: the process that runs the peer (raftchaos server) shared by all processes of a test run.
+"""The *keeper* process, which runs one *peer* (a raftchaos server) for all processes of a test run.
 
-The keeper's arguments are the file descriptor of a listening Unix socket and the directory for the peer's files. Test
-processes connect to that socket; see `raftchaos.testing.shared_peer`. Each fault that a test injects is a *task* on the
-peer.
+The keeper takes two arguments: the file descriptor of a listening Unix socket, and the directory for the peer's files.
+Test processes, called *members*, connect to that socket; see `raftchaos.testing.shared_peer`. Each fault that a test
+injects runs on the peer as a *task*, which can be canceled to revert the fault.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Keeper:
             await self._peer.wait_ready()
             self._ready.set()
             await self._stopping.wait()
-            server.close()  # A process that arrives later starts a new keeper.
+            server.close()  # A test process that needs the peer after this point starts a new keeper.
         finally:
             await self._peer.stop()
 
@@ -63,7 +63,8 @@ class Keeper:
             writer.write(f"{member.peer} {member.number}".encode())
             await reader.read()
         if len(self._connections) == 1:
-            self._stopping.set()  # The connection stays open until the keeper exits, after the peer has stopped.
+            # This is the last test process. Its connection stays open until the peer has stopped and the keeper exits.
+            self._stopping.set()
             return
         self._connections.remove(writer)
         writer.close()
@@ -72,7 +73,7 @@ class Keeper:
     async def _cancel_leftover_tasks(self, member: Member) -> None:
         """Cancel the unfinished tasks of a test process, retrying until none remains.
 
-        The faults of a killed process would otherwise stay active for up to an hour.
+        If the process was killed, its faults would otherwise stay active until their time limit of one hour.
         """
         async with Client([member.peer]) as client:
             while True:
@@ -100,4 +101,5 @@ if __name__ == "__main__":
         asyncio.run(keeper.run(socket.socket(fileno=int(sys.argv[1]))))
     except RaftchaosError as error:
         sys.exit(str(error))
-    os._exit(0)  # Exiting closes the last connection, which signals that the peer has stopped.
+    # Exiting closes the last connection, which signals to the last test process that the peer has stopped.
+    os._exit(0)

@@ -30,21 +30,22 @@ class Chaos(FaultInjector):
 
     @contextmanager
     def proxy(self, name: str, upstream: str, *, listen: str = "127.0.0.1:0", **files: str) -> Iterator[Proxy]:
-        """Run a TCP proxy for the duration of the block. The program under test connects to its `address`.
+        """Run a TCP proxy for the duration of the block. The program under test connects to the proxy's `address`.
 
         Args:
             upstream: The server to relay to, as HOST:PORT or https://HOST.
             listen: The address to listen on. Port 0 selects a free port.
-            files: Further options for `Client.add_proxy`. `certificate` and `key` terminate TLS. `cluster` gives a port
-                range for the servers that a clustered upstream, such as Kafka, announces.
+            files: Further options for `Client.add_proxy`, most of which are file paths. Pass `certificate` and `key` to
+                terminate TLS. If the upstream is a cluster such as Kafka, pass a port range as `cluster`. Each server
+                of the cluster then gets its own proxy on a port in that range.
 
         Raises:
             HostEnvironmentError: The proxy cannot listen on the address.
             UsageError: An argument is invalid.
         """
         unique_name = f"{name}-{self._member.number}-{next(self._proxy_numbers)}"
-        view = self.call_api(lambda client: client.add_proxy(unique_name, listen, upstream, **files))
-        proxy = Proxy(self, unique_name, view.listen, name)
+        proxy_info = self.call_api(lambda client: client.add_proxy(unique_name, listen, upstream, **files))
+        proxy = Proxy(self, unique_name, proxy_info.listen, name)
         self._open_proxies.append(proxy)
         try:
             yield proxy
@@ -68,19 +69,20 @@ class Chaos(FaultInjector):
 
         Args:
             at_once: The largest number of faults in a set.
-            proxies: The proxies that get faults. The default is all open proxies.
+            proxies: The proxies at which to inject faults. The default is all open proxies.
             faults: The faults to try at each proxy, by name, such as
                 `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a
                 connection reset for protocols other than HTTP) and `slow` (3 s of latency).
-            known: Accepted weak spots, which are skipped. Each is a list of PROXY.FAULT names.
-            recover_within_seconds: The time limit for recovery after each set of faults. `call` has recovered once it
-                passes again and uses the same proxies as before.
+            known: Weak spots that you already know about, which the search skips. Each is a list of fault names of the
+                form PROXY.FAULT.
+            recover_within_seconds: The time limit for recovery after each set of faults is reverted. `call` has
+                recovered once it succeeds again and uses the same proxies as it did before any fault.
 
         Raises:
-            ExplorationFailed: `call` fails without faults, is flaky, does not recover, or uses no proxy.
+            ExplorationFailed: `call` fails even when no fault is active, is flaky, does not recover, or uses no proxy.
             ValueError: An argument is invalid.
         """
-        # Only exploration needs pytest, so the rest of this class works without it.
+        # Imported lazily because that module imports pytest, which the rest of this class does not need.
         from raftchaos.testing.explore import Explorer
 
         if at_once < 1:

@@ -1,11 +1,13 @@
 """An exhaustive search for the weak spots of a function: the minimal sets of faults under which it fails.
 
 Each fault is injected at a proxy in front of one of the function's dependencies. The function is called under one set
-of faults after another, smallest sets first. A set has *held* if the function passed under it. The function is assumed
-to be deterministic, so the search needs no statistics and treats inconsistent outcomes as an error.
+of faults after another, smallest sets first. The function is assumed to be deterministic, so the search needs no
+statistics and treats inconsistent outcomes as an error. In results and messages, "held" means that the function passed
+under a set of faults.
 
-Some sets are skipped. Suppose that the function passes under a set and never reaches a certain proxy. Then adding a
-fault at that proxy cannot change the outcome.
+A call *reaches* a proxy if it connects or sends data to that proxy. Suppose that the function passes under a set of
+faults without reaching a certain proxy. Then adding a fault at that proxy cannot change the outcome, so the larger set
+is skipped.
 """
 
 from __future__ import annotations
@@ -30,14 +32,21 @@ FaultNames = tuple[str, ...]
 """A set of faults, each named PROXY.FAULT, in the order of the proxies."""
 
 _REPETITIONS: Final = 3
-"""The number of calls that establish the baseline, and of rounds that confirm a weak spot against its subsets."""
+"""The number of times that a check is repeated to detect a flaky function.
+
+The function is called this many times without faults at the start, and again under each weak spot and its subsets. It
+also gets at least this many calls in which to recover from a set of faults.
+"""
 _SLOW_LATENCY_MS: Final = 3000
 _RECOVERY_POLL_SECONDS: Final = 0.05
 _MAX_ERROR_CHARACTERS: Final = 200
 
 
 class ExplorationFailed(AssertionError):
-    """The function cannot be explored: it fails without faults, is flaky, does not recover, or uses no proxy."""
+    """The function cannot be explored.
+
+    It fails even when no fault is active, is flaky, does not recover, or uses no proxy.
+    """
 
 
 class WeakSpots(list[FaultNames]):
@@ -82,7 +91,7 @@ class Explorer:
         recover_within_seconds: float,
     ) -> None:
         self._reset_proxies: set[Proxy] = set()
-        """The proxies whose requests cannot be answered with an HTTP status, so that `down` resets connections."""
+        """The proxies at which the `down` fault resets connections, because returning HTTP status 503 had no effect."""
         self._injector = injector
         self._call = call
         self._recovery_timeout = recover_within_seconds
@@ -93,7 +102,7 @@ class Explorer:
             f"{label}.{name}": (proxy, factory)
             for proxy, label in self._proxy_labels.items()
             for name, factory in factories.items()
-            if factory(proxy) is not None  # A fault is only injected when its context is entered.
+            if factory(proxy) is not None  # Calling the factory injects nothing; entering its result does.
         }
         self._baseline_proxies: frozenset[Proxy] = frozenset()
         self._weak_spots = WeakSpots()
@@ -105,27 +114,30 @@ class Explorer:
             ExplorationFailed: The function cannot be explored.
             ValueError: `known` names a fault that does not exist.
         """
-        accepted_sets = {self._parse_fault_set(names) for names in known}
-        # The sets under which the function passes, each with the proxies that it then reaches.
+        known_weak_spots = {self._parse_fault_set(names) for names in known}
+        # Maps each set under which the function passes to the proxies that the function reaches under that set.
         passing_sets: dict[FaultNames, frozenset[Proxy]] = {(): self._measure_baseline()}
         for size in range(1, at_once + 1):
             for faults in combinations(self._faults, size):
-                # For each proxy of the set, the subset that has no fault at this proxy.
-                subsets: dict[Proxy, FaultNames] = {}
+                # Maps each proxy to the subset of `faults` that omits the fault at that proxy.
+                subset_without_proxy: dict[Proxy, FaultNames] = {}
                 for name in faults:
                     proxy, _ = self._faults[name]
-                    subsets[proxy] = _without(faults, name)
-                repeats_proxy = len(subsets) < size
-                all_subsets_pass = all(subset in passing_sets for subset in subsets.values())
-                if repeats_proxy or faults in accepted_sets or not all_subsets_pass:
+                    subset_without_proxy[proxy] = _without(faults, name)
+                has_two_faults_at_one_proxy = len(subset_without_proxy) < size
+                all_subsets_pass = all(subset in passing_sets for subset in subset_without_proxy.values())
+                if has_two_faults_at_one_proxy or faults in known_weak_spots or not all_subsets_pass:
                     continue
+                # If the function does not reach a proxy under the other faults, the fault at that proxy changes
+                # nothing.
                 equivalent_subset = next(
-                    (subset for proxy, subset in subsets.items() if proxy not in passing_sets[subset]), None
+                    (subset for proxy, subset in subset_without_proxy.items() if proxy not in passing_sets[subset]),
+                    None,
                 )
                 if equivalent_subset is not None:
                     passing_sets[faults] = passing_sets[equivalent_subset]
-                elif (proxies := self._test_fault_set(faults)) is not None:
-                    passing_sets[faults] = proxies
+                elif (reached_proxies := self._test_fault_set(faults)) is not None:
+                    passing_sets[faults] = reached_proxies
         return self._weak_spots
 
     def _parse_fault_set(self, names: Iterable[str]) -> FaultNames:
@@ -136,16 +148,19 @@ class Explorer:
         return tuple(name for name in self._faults if name in fault_names)
 
     def _measure_baseline(self) -> frozenset[Proxy]:
-        """Call the function without faults, and return every proxy that it reaches.
+        """Call the function several times without faults, and return the proxies that any of the calls reached.
 
-        The first call may reach more proxies than later calls, which can be served from a cache.
+        Also store the *baseline proxies*, which all of the calls reached. The two sets can differ, because later calls
+        may be served from a cache.
         """
         reached_per_call: list[frozenset[Proxy]] = []
-        for number in range(1, _REPETITIONS + 1):
+        for call_number in range(1, _REPETITIONS + 1):
             outcome = self._call_under(())
             if outcome.error is not None:
                 problem = (
-                    "fails without any fault" if number == 1 else f"is flaky: call {number} failed without any fault"
+                    "fails without any fault"
+                    if call_number == 1
+                    else f"is flaky: call {call_number} failed without any fault"
                 )
                 raise self._exploration_error(
                     f"the function {problem}: {_format_error(outcome.error)}; fix that first"
@@ -154,26 +169,30 @@ class Explorer:
         self._baseline_proxies = frozenset.intersection(*reached_per_call)
         reached_proxies = frozenset.union(*reached_per_call)
         if reached_proxies.isdisjoint(proxy for proxy, _ in self._faults.values()):
-            proxies = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
+            proxy_listing = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
             raise self._exploration_error(
-                f"the function reached no proxy that has a fault to try (proxies: {proxies or 'none is open'}); "
+                f"the function reached no proxy that has a fault to try (proxies: {proxy_listing or 'none is open'}); "
                 "let your program connect to the address of a proxy"
             )
         return reached_proxies
 
     def _test_fault_set(self, faults: FaultNames) -> frozenset[Proxy] | None:
-        """Return the proxies that the function reaches under `faults`, or record a weak spot and return None."""
+        """Call the function under `faults`.
+
+        If it passes, return the proxies that it reached. If it fails, record a weak spot and return None.
+        """
         outcome = self._call_under(faults)
-        # The counters do not distinguish HTTP/2 (such as gRPC) from HTTP/1.1, and only HTTP/1.1 can get an error
-        # status. If `down` had no effect at a proxy that the call used, retry with a connection reset.
-        untouched_faults = (self._faults[name] for name in outcome.ineffective_faults)
+        # The `down` fault returns status 503 at any proxy that has counted HTTP requests. That count includes HTTP/2
+        # (such as gRPC), but the 503 fault works only for HTTP/1.1. So if `down` had no effect at a proxy that the call
+        # reached, retry with a connection reset.
+        ineffective_faults = (self._faults[name] for name in outcome.ineffective_faults)
         unaffected_proxies = {
             proxy
-            for proxy, factory in untouched_faults
+            for proxy, factory in ineffective_faults
             if factory == self._down_fault and proxy in outcome.reached_proxies
         }
-        if non_http_proxies := unaffected_proxies - self._reset_proxies:
-            self._reset_proxies |= non_http_proxies
+        if new_reset_proxies := unaffected_proxies - self._reset_proxies:
+            self._reset_proxies |= new_reset_proxies
             return self._test_fault_set(faults)
         if outcome.error is None:
             if outcome.ineffective_faults:
@@ -186,7 +205,7 @@ class Explorer:
             else:
                 self._weak_spots.held.append(faults)
             return outcome.reached_proxies
-        # Confirm that the whole set fails every time, and that each subset with one fault less passes.
+        # Confirm that the function always fails under the whole set, and passes if any one fault is removed.
         for _ in range(_REPETITIONS):
             for fault_set in (faults, *(_without(faults, name) for name in faults)):
                 error = self._call_under(fault_set).error
@@ -215,6 +234,7 @@ class Explorer:
                 fault_context = factory(proxy)
                 assert fault_context is not None, "the factory returned a fault for this proxy before"
                 active_faults[name] = stack.enter_context(fault_context)
+                # Suppress the warning about a fault that affected nothing. `_test_fault_set` issues its own.
                 active_faults[name].may_be_untouched = True
             usage_before = self._read_counters(_usage_counter)
             error = self._call_and_catch()
@@ -223,14 +243,15 @@ class Explorer:
             )
         if faults:
             self._wait_for_recovery(faults)
+        # `fault.touched` is the number of connections or requests that the fault affected.
         return _CallOutcome(
             error, reached_proxies, tuple(name for name, fault in active_faults.items() if not fault.touched)
         )
 
     def _wait_for_recovery(self, faults: FaultNames) -> None:
-        """Call the function until it passes again and has used all its baseline proxies.
+        """Call the function until it passes again and has reached every proxy that it always reached without faults.
 
-        This keeps a dead pooled connection or an open circuit breaker from being blamed on the next set of faults.
+        Otherwise, a dead pooled connection or an open circuit breaker could be blamed on the next set of faults.
         """
         deadline = time.monotonic() + self._recovery_timeout
         unreached_proxies = self._baseline_proxies
@@ -269,17 +290,24 @@ class Explorer:
         return AssertionError("it returned False") if result is False else None
 
     def _read_counters(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
-        """Return the sum of a counter for each proxy, including the proxies of its cluster."""
-        views = self._injector.call_api(lambda client: client.proxies())
+        """Return the value of a counter for each proxy.
+
+        A proxy for a clustered service such as Kafka has a child proxy for each server, whose `part_of` names the
+        parent. The counts of the children are added to that of the parent.
+        """
+        proxy_infos = self._injector.call_api(lambda client: client.proxies())
         return {
-            proxy: sum(counter(view.stats) for view in views if view.stats and proxy.name in (view.name, view.part_of))
+            proxy: sum(
+                counter(info.stats) for info in proxy_infos if info.stats and proxy.name in (info.name, info.part_of)
+            )
             for proxy in self._proxy_labels
         }
 
     def _down_fault(self, proxy: Proxy) -> AbstractContextManager[Fault]:
         """Return a 503 fault for a proxy that has seen HTTP requests, or else a connection reset.
 
-        A proxy only gets a fault after a call has reached it, so its protocol is known by then.
+        The search injects a fault at a proxy only after a call has reached that proxy, so the protocol is known by
+        then.
         """
         speaks_http = proxy not in self._reset_proxies and self._read_counters(lambda stats: stats.requests)[proxy]
         return proxy.http_error(status_code=503) if speaks_http else proxy.reset_peer()

@@ -1,8 +1,8 @@
-"""Blocking fault injection for tests, and the handles through which a test controls proxies and faults.
+"""A synchronous API for injecting faults in tests, with handles through which a test controls proxies and faults.
 
-All test processes share one *peer* (a raftchaos server). Each fault is a *task* on that peer: an experiment with a
-single step, whose execution is called a *run*. The task is submitted when the fault's `with` block begins, and canceled
-when the block ends.
+All test processes share one *peer* (a raftchaos server). Each fault is submitted to that peer as a *task*, which is a
+chaos experiment with a single step. An execution of that step is called a *run*. The task is submitted when the fault's
+`with` block begins, and canceled when the block ends.
 """
 
 from __future__ import annotations
@@ -37,14 +37,14 @@ T = TypeVar("T")
 _MAX_FAULT_SECONDS: Final = 3600.0
 """The time after which a fault ends even if its test hangs."""
 _TRANSITION_TIMEOUT_SECONDS: Final = 30.0
-"""The time allowed for injecting or reverting a fault, which must suffice on a busy machine."""
+"""The time allowed for injecting or reverting a fault. It is generous because the machine may be busy."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
 _BLOCK_ENDED_REASON: Final = "its block has ended"
-"""The reason with which this module cancels a task. Any other reason means that the task ended prematurely."""
+"""The reason that this module gives when it cancels a task. A task with any other reason has ended prematurely."""
 
 
 class UntouchedFault(UserWarning):
-    """A warning that a fault affected nothing, so the test did not exercise the failure that it describes."""
+    """A warning that a fault affected nothing, so the test did not exercise the intended failure."""
 
 
 class _RealTimeLoop(asyncio.SelectorEventLoop):
@@ -114,12 +114,13 @@ class FaultInjector:
 class Proxy:
     """A proxy in front of a service, with a method for each proxy fault, such as `latency(latency_ms=300)`.
 
-    The methods take the parameters of docs/faults.md in snake_case. Keys of nested mappings stay in camelCase.
+    Each method takes the parameters that docs/faults.md lists for its fault, but spelled in snake_case. If a parameter
+    is a mapping, its keys keep their camelCase spelling.
     """
 
     def __init__(self, injector: FaultInjector, name: str, address: str, label: str) -> None:
         self.name = name
-        """The unique name under which the peer knows the proxy."""
+        """The unique name under which the proxy is registered with the peer."""
         self.label = label
         """The name that the test chose."""
         self.address = address
@@ -128,6 +129,7 @@ class Proxy:
         self._injector = injector
 
     def __getattr__(self, type_: str) -> Callable[..., AbstractContextManager[Fault]]:
+        """Return the method for the fault `type_`. The method returns a context manager that injects the fault."""
         if type_ not in PROXY_FAULTS:
             suggestion = closest_match(type_, PROXY_FAULTS)
             hint = f"; did you mean {suggestion}?" if suggestion else ""
@@ -141,13 +143,13 @@ class Proxy:
                     f"{type_} has no parameter {name!r}" + (f"; did you mean {suggestion}?" if suggestion else "")
                 )
             parsed_parameters = declaration.parameters(**parameters)
-            document_names = dict(
+            camel_case_names = dict(
                 zip(parsed_parameters.__struct_fields__, parsed_parameters.__struct_encode_fields__, strict=True)
             )
-            document_parameters = {
-                document_names[name]: msgspec.to_builtins(value) for name, value in parameters.items()
+            camel_case_parameters = {
+                camel_case_names[name]: msgspec.to_builtins(value) for name, value in parameters.items()
             }
-            return self._injector.fault(type_, {**document_parameters, "proxy": self.name})
+            return self._injector.fault(type_, {**camel_case_parameters, "proxy": self.name})
 
         fault.__name__ = type_
         fault.__doc__ = declaration.summary
@@ -169,7 +171,10 @@ class Fault:
         self._touched: int | None = None
 
     unaffected_connections = ""
-    """A description of connections that the fault could not affect, such as encrypted ones. Set on revert."""
+    """A phrase about connections that the fault could not affect, such as "could not touch 3 connections with TLS".
+
+    It is set when the fault is reverted, and is empty if there were no such connections.
+    """
     may_be_untouched = False
     """Whether to suppress the `UntouchedFault` warning."""
 
@@ -193,6 +198,7 @@ class Fault:
         self._touched = sum(effect.get(TOUCHED_COUNTER, 0) for effect in step.effects or ())
         self.unaffected_connections = next(filter(None, map(describe_unreadable_connections, step.effects or ())), "")
         stayed_active = view.reason == _BLOCK_ENDED_REASON and len(step.runs) == 1
+        # A one-shot fault, such as killing a process, acts once and is not expected to stay active.
         if not (stayed_active or step.faults[0].one_shot):
             reason = _run_reason(view) if view.reason == _BLOCK_ENDED_REASON else view.reason
             raise InjectionFailed(
@@ -212,7 +218,10 @@ def _fault_experiment(type_: str, parameters: Mapping[str, Any]) -> dict[str, An
 
 
 async def _inject(client: Client, document: Mapping[str, Any], task: str) -> None:
-    """Submit the fault's task and wait until the fault is active."""
+    """Submit the fault's task and wait until the fault is active.
+
+    A run's `active_ms` is the time at which its fault became active, or 0 until then.
+    """
     try:
         async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
             view = await client.submit(document, task_id=task)

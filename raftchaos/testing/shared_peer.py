@@ -1,8 +1,8 @@
-"""Sharing of one peer (a raftchaos server) among the processes of a test run, by counting connections.
+"""Reference-counted sharing of one peer (a raftchaos server) among the processes of a test run.
 
 The first process that needs the peer starts a *keeper* process (`raftchaos.testing.__main__`), which starts the peer.
-Each test process stays connected to the keeper for as long as it needs the peer, and the connection also closes if the
-process is killed. When the last connection closes, the keeper stops the peer, which reverts all faults.
+Each test process stays connected to the keeper for as long as it needs the peer. If a test process is killed, the
+kernel closes its connection. When the last connection closes, the keeper stops the peer, and all faults are reverted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
 
 NODE_NAME: Final = "tests"
-"""The node name of the shared peer."""
+"""The name of the shared peer, which experiments use to target it."""
 _LOG_TAIL_CHARACTERS: Final = 2_000
 
 
@@ -37,16 +37,19 @@ class Member:
 
     @property
     def task_id_prefix(self) -> str:
-        """The prefix of this process's task IDs. The keeper cancels those tasks when the process ends."""
+        """The prefix of the IDs of this process's tasks, which are the experiments that it submits to the peer.
+
+        When the process ends, the keeper cancels all tasks that have this prefix.
+        """
         return f"test-{self.number}-"
 
 
 @contextlib.contextmanager
 def join_shared_peer(folder: Path) -> Iterator[Member]:
-    """Use the shared peer for the duration of the block, starting it and its keeper if necessary.
+    """Use the shared peer for the duration of the block, starting the peer and its keeper if necessary.
 
-    `folder` holds the keeper's socket and files. In the last process to leave, the block ends only after the peer has
-    stopped.
+    `folder` holds the keeper's socket and files. If this process is the last user of the peer, exiting the block waits
+    until the peer has stopped.
 
     Raises:
         HostEnvironmentError: The peer does not start.
@@ -72,37 +75,43 @@ def _join(folder: Path) -> tuple[socket.socket, Member]:
         except OSError:
             greeting = ""
         if greeting:
-            peer, number = greeting.split()
-            return connection, Member(peer, int(number))
+            peer_address, number = greeting.split()
+            return connection, Member(peer_address, int(number))
         connection.close()
         if started_keeper:
-            log = folder / "keeper.log"
-            log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
-            raise HostEnvironmentError(f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log}")
+            log_path = folder / "keeper.log"
+            log_tail = log_path.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
+            raise HostEnvironmentError(
+                f"the peer for the tests did not start: {log_tail}", hint=f"the log is {log_path}"
+            )
         # The keeper was shutting down because all other processes had left, so try again.
 
 
 def _connect_to_keeper(folder: Path) -> tuple[socket.socket, bool]:
-    """Connect to the keeper, starting it if necessary. Return the connection and whether this call started it."""
+    """Connect to the keeper, starting it if necessary.
+
+    Return the connection, and whether this call started the keeper.
+    """
     socket_path = folder / "keeper"
     with contextlib.ExitStack() as stack:
-        lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
-        stack.callback(os.close, lock)
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        folder_fd = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        stack.callback(os.close, folder_fd)
+        fcntl.flock(folder_fd, fcntl.LOCK_EX)
         connection = socket.socket(socket.AF_UNIX)
         stack.callback(connection.close)
-        name = stack.enter_context(short_socket_path(socket_path))
+        socket_address = stack.enter_context(short_socket_path(socket_path))
         try:
-            connection.connect(name)
+            connection.connect(socket_address)
             started_keeper = False
         except (FileNotFoundError, ConnectionRefusedError):
             started_keeper = True
             socket_path.unlink(missing_ok=True)
             listener = stack.enter_context(socket.socket(socket.AF_UNIX))
-            listener.bind(name)
+            listener.bind(socket_address)
             listener.listen()
-            connection.connect(name)
+            connection.connect(socket_address)
             _start_keeper(folder, listener)
+        # Return a duplicate, because leaving this block closes `connection`.
         return connection.dup(), started_keeper
 
 

@@ -1,8 +1,11 @@
 """The catalog of all metrics, with their names, types, units, labels and descriptions.
 
-Each module of this package declares the metrics of one subject, using the classes in `metric`. To add a metric, declare
-it there, and compute its value in one of `telemetry/*_series.py`. `make pages` generates docs/metrics.md from the
-catalog, and tests check that both that page and the exposition agree with it.
+The module `metric` defines the classes that describe a metric. Each of the other modules declares the metrics of one
+subject. To add a metric, declare it in the module for its subject, and compute its value in one of
+`telemetry/*_series.py`.
+
+`make pages` generates docs/metrics.md from the catalog. Tests check that this page and the output of `/metrics` both
+agree with the catalog.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ METRICS: Final[tuple[Metric, ...]] = (
     *reporting.METRICS,
     *process.METRICS,
 )
-"""The metrics of a peer, in the order in which they are exported."""
+"""The metrics that a `raftchaos peer` process exports, in order."""
 
 BY_NAME: Final = {metric.name: metric for metric in (*METRICS, *operator.METRICS)}
 """All metrics by name, including those of the Kubernetes operator."""

@@ -1,7 +1,8 @@
-"""Metrics about the cluster's events, and about the anomalies and forecasts of this peer's analyst.
+"""Metrics about the cluster's events, and about the anomalies and forecasts that this peer's analyst reports.
 
 A *peer* is a running `raftchaos peer`, and the *analyst* is its child process that analyzes metrics. An *insight* is a
-forecast for half an hour ahead, and is *due* once that time has passed.
+forecast for half an hour ahead. An insight is *due* once that half hour has passed, so that it can be compared with the
+actual value.
 """
 
 from __future__ import annotations
@@ -20,13 +21,15 @@ from raftchaos.model.state.events import EventType
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 EVENT_VALUES: Final = (*(str(event) for event in EventType), OTHER)
+"""The values of the `type` label of the event counter."""
 HEALTH_COMPONENTS: Final = (TOTAL, *COMPONENT_SCALES)
-"""The total health score and its components."""
+"""The values of the health score's `component` label: one for the total, and one for each component."""
 SEVERITIES: Final = ("low", "medium", "high")
-"""The labels for the lower, middle and upper third of an anomaly's severity."""
+"""The values of the `severity` label. They divide an anomaly's severity, from 0 to 1, into three equal ranges."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
 _OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN until an insight is due"
+"""The shared ending of several descriptions below."""
 
 METRICS: Final = (
     Metric(

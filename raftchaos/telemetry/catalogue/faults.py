@@ -1,10 +1,11 @@
-"""Metrics about the faults that this peer injects and reverts, and about drift from its undo journal.
+"""Metrics about the faults that this peer injects and reverts, and about the results of its drift checks.
 
 A *peer* is a running `raftchaos peer`. A *task* is an accepted experiment, and a *run* is one step of a task on one
-node. The peer's *lease* is the time until which it may keep faults active without hearing from the leader.
+peer. A peer's *lease* is the time until which the peer may keep faults active without hearing from the cluster's
+leader.
 
 The *undo journal* is the file that records how to revert each active fault. A periodic *drift check* compares the
-journal with the faults that are really active on the machine.
+journal with the faults that are actually active on the machine.
 """
 
 from __future__ import annotations
@@ -16,12 +17,15 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
 FAULT_VALUES: Final = (*FAULTS, OTHER)
+"""The values of the `fault` label: the name of every fault type, and `OTHER` for unknown types."""
 MISMATCH_KINDS: Final = ("missing", "leftOver", "unreadable")
+"""The ways in which the undo journal and the machine can disagree. See `raftchaos_fault_mismatches` below."""
 REVERT_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.0, 5.0, 15.0, 60.0)
 
 _IN_TWO_CHECKS: Final = (
     f"in two consecutive drift checks ({limits.DRIFT_CHECK_INTERVAL:g} s apart for active fault types)"
 )
+"""A phrase that two descriptions below share."""
 
 METRICS: Final = (
     Metric(

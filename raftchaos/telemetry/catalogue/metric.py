@@ -1,7 +1,7 @@
 """The declaration of a metric, including the values that its labels can take.
 
-A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment, and an
-*operation* is a named command or query that passes through a proxy.
+A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment. An *operation* is
+a kind of database or broker request that passes through a proxy, such as `GET` or `update orders`.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ OTHER: Final = "other"
 
 
 class DynamicLabel(Enum):
-    """A label whose values are known only at run time. Each member's text describes them for the documentation.
+    """A label whose values are known only at run time.
 
-    A series disappears together with the node, task or other object that it names.
+    The string of each member describes the label's values for the documentation. Each label value names an object, such
+    as a node or a task. When that object is removed, its series is no longer exported.
     """
 
     NODES = "names of the registered nodes"
@@ -39,7 +40,10 @@ class DynamicLabel(Enum):
     PYTHON = "the version of Python"
 
     def max_values(self, nodes: int, running: int, ended: int, voters: int) -> int:
-        """Return the maximum number of values, given the numbers of nodes, running and ended tasks, and voters."""
+        """Return the maximum number of values that this label can take.
+
+        The arguments are the numbers of nodes, running tasks, ended tasks and Raft voters.
+        """
         return {
             DynamicLabel.NODES: nodes,
             DynamicLabel.MEMBERS: nodes,
@@ -65,18 +69,22 @@ class Metric:
     description: str
     labels: Mapping[str, LabelValues] = field(default_factory=dict)
     cluster_wide: bool = False
-    """Whether the metric describes the whole cluster, so that every peer exports it.
+    """Whether the metric describes the whole cluster rather than one peer.
 
-    Query such a metric with `max by (job, …)`, grouping by its labels too. Each peer's counter still starts from zero
-    when that peer starts.
+    Every peer exports its own copy of such a metric. To merge the copies, query it with `max by (job, …)`, where `…`
+    stands for the metric's labels. The copies of a counter can differ, because each starts from zero when its peer
+    starts.
     """
     buckets: tuple[float, ...] = ()
 
     def max_series(self, nodes: int, running: int, ended: int, voters: int) -> int:
-        """Return the maximum number of series. A histogram has one per bucket, plus `+Inf`, `_count` and `_sum`."""
-        sizes = (
+        """Return the maximum number of series, given the same arguments as `DynamicLabel.max_values`.
+
+        For each combination of label values, a histogram has one series per bucket, plus `+Inf`, `_count` and `_sum`.
+        """
+        value_counts = (
             values.max_values(nodes, running, ended, voters) if isinstance(values, DynamicLabel) else len(values)
             for values in self.labels.values()
         )
         series_per_label_set = len(self.buckets) + 3 if self.buckets else 1
-        return math.prod(sizes) * series_per_label_set
+        return math.prod(value_counts) * series_per_label_set

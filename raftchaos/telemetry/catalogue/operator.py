@@ -13,7 +13,9 @@ ERROR_TYPES: Final = (
     *(error.spec.code for error in (errors.Unauthenticated, errors.Forbidden)),
     OTHER,
 )
+"""The values of the `error_type` label, which are error codes."""
 EVENTS: Final = ("ADDED", "MODIFIED", "DELETED")
+"""The types of Kubernetes watch events."""
 DURATION_BUCKETS: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
 _RESOURCE_LABELS: Final = {"namespace": DynamicLabel.NAMESPACES, "name": DynamicLabel.RESOURCES}
 

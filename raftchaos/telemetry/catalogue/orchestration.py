@@ -1,8 +1,8 @@
 """Metrics about tasks, their steps and their blast radius.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *iteration* is one pass through
-all steps. The *blast radius* is the set of nodes that may have faults at the same time. A *peer* is the running
-`raftchaos peer` that exports the metrics.
+A *peer* is the running `raftchaos peer` that exports the metrics. A *task* is an accepted experiment, which some metric
+names call an *orchestration*. A *run* is one step of a task on one node of the cluster. An *iteration* is one pass
+through all steps of a task. The *blast radius* is the set of nodes that may have faults at the same time.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ RESULTS: Final = (
     str(TaskStatus.REVERT_FAILED),
     OTHER,
 )
+"""The values of a finished task's `result` label: the task's verdict, or else the status with which it ended."""
 STEP_STATUSES: Final = tuple(str(status) for status in StepStatus)
 STEP_RESULTS: Final = tuple(str(status) for status in (StepStatus.SUCCEEDED, StepStatus.FAILED, StepStatus.SKIPPED))
 DURATION_BUCKETS: Final = (1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1800.0, 3600.0, 21600.0, 86400.0)

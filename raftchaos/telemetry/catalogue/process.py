@@ -8,10 +8,13 @@ from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 from raftchaos.telemetry.catalogue.raft import LATE_BUCKETS
 
 COMPONENTS: Final = ("main", "proxy", "reaper", "analyst", "probes", "load")
-"""The main process and its children.
+"""The values of the `component` label, which name the peer's main process and its children.
 
-`proxy` runs the proxies, `reaper` reverts all faults if the main process dies, `analyst` analyzes metrics, `probes`
-checks the services under test, and `load` generates requests to them.
+- `proxy` runs the proxies.
+- `reaper` reverts all faults if the main process dies.
+- `analyst` analyzes metrics.
+- `probes` checks the health of the services under test.
+- `load` sends generated requests to those services.
 """
 
 METRICS: Final = (

@@ -1,4 +1,7 @@
-"""Metrics about Raft at this *peer* (a running `raftchaos peer`): quorum, log, latencies and the state's hash."""
+"""Metrics about the Raft replica of this *peer* (a running `raftchaos peer`).
+
+They cover the quorum, the log, latencies, and the hash of the replicated state.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from raftchaos.telemetry.catalogue.metric import DynamicLabel, Metric
 
 COMMIT_BUCKETS: Final = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5)
 LATE_BUCKETS: Final = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
+"""The histogram buckets for the delay with which a timer fires, in seconds."""
 SNAPSHOT_BUCKETS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 
 METRICS: Final = (

@@ -1,7 +1,7 @@
-"""Metrics about the delivery of notifications, and about losses in the audit trail.
+"""Metrics about the delivery of notifications, and about lines that could not be written to the audit trail.
 
-A *notice* reports an event such as the end of an experiment to the *receivers*, which are webhooks or Slack channels. A
-*peer* is the running `raftchaos peer` that exports the metrics.
+A *notice* is a notification about an event, such as the end of an experiment. It is sent to *receivers*, which are
+webhooks or Slack channels. A *peer* is the running `raftchaos peer` that exports the metrics.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
-"""Metrics about the traffic through this node's proxies and the effects of faults on it.
+"""Metrics about the traffic through this node's proxies, and about how faults affect that traffic.
 
-The counts start from zero whenever the process that runs the proxies starts.
+One process runs all proxies of a node. The counters reset to zero whenever that process restarts.
 """
 
 from __future__ import annotations
