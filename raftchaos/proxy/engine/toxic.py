@@ -327,10 +327,10 @@ class TrafficFault(ABC):
         self._next_connection_number += 1
         self.effect.connections_seen += 1
         if not self.match.matches_connection(client.address, client.host):
-            self.skip_unmatched()
+            self.count_unmatched()
             return None
         if self.probability == 0:
-            self.skip_by_probability()
+            self.count_unaffected()
             return None
         return self.create_toxic(connection_number, client, now)
 
@@ -350,7 +350,7 @@ class TrafficFault(ABC):
             if not is_in_sample:
                 self.effect.add("control")
                 return False
-        return self.is_selected_by_probability(connection_number) or self.skip_by_probability()
+        return self.is_selected_by_probability(connection_number) or self.count_unaffected()
 
     def selects_request(
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
@@ -361,9 +361,9 @@ class TrafficFault(ABC):
         respectively.
         """
         if not self.match.matches_request(exchange.head):
-            return self.skip_unmatched()
+            return self.count_unmatched()
         return self.samples_request(connection_number, client, exchange) and (
-            self.is_selected_by_probability(connection_number, request_number) or self.skip_by_probability()
+            self.is_selected_by_probability(connection_number, request_number) or self.count_unaffected()
         )
 
     def samples_request(self, connection_number: int, client: ClientInfo, exchange: Exchange | Http2Stream) -> bool:
@@ -377,16 +377,16 @@ class TrafficFault(ABC):
             self.effect.add("control")
         return is_in_sample
 
-    def skip_by_probability(self) -> bool:
-        """Count a connection or request that `probability` did not select, in the effect counter `passed`.
+    def count_unaffected(self) -> bool:
+        """Count a matching connection or request that the fault let through, in the effect counter `passed`.
 
         The result is always False, meaning "not selected", so that a predicate can end with this call.
         """
         self.effect.add("passed")
         return False
 
-    def skip_unmatched(self) -> bool:
-        """Count a connection or request that does not match. Like `skip_by_probability`, this always returns False."""
+    def count_unmatched(self) -> bool:
+        """Count a connection or request that does not match. Like `count_unaffected`, this always returns False."""
         self.effect.add("unmatched")
         return False
 

@@ -221,7 +221,7 @@ class SpecifiedEdit(Edit):
         if self._counter == "responses" and (self.reads_body or self._has_changed):
             self._toxic.fault.add_name_header(head)
         if not self.reads_body and not self._has_changed:
-            self._toxic.fault.skip_by_probability()  # An unchanged message is counted like an unselected one.
+            self._toxic.fault.count_unaffected()  # An unchanged message is counted like an unselected one.
 
     def body_prefix(self) -> bytes:
         """Return the replacement body, if any. It is sent first, and `edit_body` then drops the original body."""
@@ -239,7 +239,7 @@ class SpecifiedEdit(Edit):
         self._record_change(self._original_prefix != (self._spec.body or b""))
         if self.reads_body and not self._has_changed:
             # An unchanged message is counted like an unselected one.
-            self._toxic.fault.skip_by_probability()
+            self._toxic.fault.count_unaffected()
 
     def _truncate_and_corrupt(self, data: bytes) -> bytes:
         """Truncate and corrupt the next piece of the body as the spec requires, and return the result."""
@@ -289,7 +289,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
         if direction != fault.direction:
             return None
         if response is not None and not (fault.match.matches_response(response.status) and fault.applies_to(response)):
-            fault.skip_unmatched()
+            fault.count_unmatched()
             return None
         if not self.selects(exchange):
             return None
@@ -335,7 +335,7 @@ class RefusingToxic(Toxic):
             return None
         self._request_number += 1
         if not fault.is_selected_by_probability(self._connection_number, self._request_number):
-            fault.skip_by_probability()
+            fault.count_unaffected()
             return None
         fault.effect.add_affected(fault.counter_name(request))
         return reply
@@ -404,7 +404,7 @@ class StatementFault(RefusingFault):
         else:
             is_selected = write_match is not None or include_reads
         if not is_selected:
-            self.skip_unmatched()
+            self.count_unmatched()
             return None
         if write_match is None:
             return statements[0].split()[0].upper()

@@ -77,7 +77,7 @@ class GrpcToxic(Toxic):
     def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         fault = self.fault
         if not call.is_grpc:
-            fault.skip_unmatched()
+            fault.count_unmatched()
             return None
         if fault.action == "status" and not can_intercept:
             return None  # The service has already received the call, so it is too late to reply in its place.

@@ -102,8 +102,8 @@ class HttpError(HttpFault):
             return False
         if self._pattern == "sequential":
             client_key = self._client_key.extract(client.address, connection_number, exchange.head) or ""
-            # `skip_by_probability` counts the request as not selected, and returns False.
-            return self._advance_sequence(client_key) or self.skip_by_probability()
+            # `count_unaffected` counts the request as not selected, and returns False.
+            return self._advance_sequence(client_key) or self.count_unaffected()
         return True
 
     def _selects_for_burst(

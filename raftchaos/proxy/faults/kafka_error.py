@@ -115,10 +115,10 @@ class KafkaErrorToxic(KafkaToxic):
         """
         fault = self._fault
         if not matches:
-            return fault.skip_unmatched()
+            return fault.count_unmatched()
         self._request_number += 1
         if not fault.is_selected_by_probability(self._connection_number, self._request_number):
-            return fault.skip_by_probability()
+            return fault.count_unaffected()
         fault.effect.add_affected("requests")
         return True
 

@@ -175,7 +175,7 @@ class RequestLatencyToxic(LatencyToxic):
         match = self.fault.match
         response = exchange.response
         matches = not match.needs_response or (response is not None and match.matches_response(response.status))
-        return matches or self.fault.skip_unmatched()
+        return matches or self.fault.count_unmatched()
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if exchange is None or (self.fault.match.needs_response and exchange.response is None):

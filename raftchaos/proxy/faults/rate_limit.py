@@ -34,7 +34,7 @@ class RateLimitToxic(HttpToxic["RateLimit"]):
         wait_seconds = self.fault.take_token(self.client, self._connection_number, exchange, now)
         if wait_seconds == 0:
             # The request is within the limit. Add it to the counter of requests that the fault let through.
-            self.fault.skip_by_probability()
+            self.fault.count_unaffected()
             return None
         self.fault.effect.add_affected("requests")
         retry_header = f"Retry-After: {math.ceil(wait_seconds)}"

@@ -136,7 +136,7 @@ class RedisError(RefusingFault):
             if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS:
                 return _READONLY_REPLY
             return self._error_reply
-        self.skip_unmatched()
+        self.count_unmatched()
         return None
 
     def counter_name(self, request: RedisCommand) -> str:

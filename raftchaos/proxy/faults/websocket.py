@@ -57,7 +57,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
             return None
         is_matching_upgrade = exchange.head.upgrade and self.fault.match.matches_request(exchange.head)
         if not is_matching_upgrade:
-            self.fault.skip_unmatched()
+            self.fault.count_unmatched()
             return None
         return DisableCompression()
 
@@ -104,7 +104,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
             self._connection_number, direction, piece.message_index
         ):
             # Count the message as one that the fault let through.
-            fault.skip_by_probability()
+            fault.count_unaffected()
             return
         if fault.action == "drop" and piece.compressed:
             # Dropping a compressed message would damage the following ones.
