@@ -38,9 +38,14 @@ class Scheduler:
         acting: Callable[[], bool],
         resolve_pods: Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestration]],
     ) -> None:
-        """Create the scheduler. `acting` returns whether this peer leads, and `resolve_pods` looks up target pods."""
+        """Create the scheduler.
+
+        Args:
+            acting: Returns whether this peer is the leader and has applied the log entries of all earlier leaders.
+            resolve_pods: Returns the given experiment with its target pods looked up.
+        """
         self._peer = peer
-        self._acting = acting
+        self._is_active_leader = acting
         self._resolve_pods = resolve_pods
         # These hold the last problem logged for each schedule name, so that each problem is logged only once.
         self._logged_invalid_timings: dict[str, ScheduleTiming] = {}
@@ -54,14 +59,14 @@ class Scheduler:
             active_schedules = [
                 schedule for _, schedule in sorted(self._peer.state.schedules.items()) if not schedule.suspended
             ]
-            if self._acting():
+            if self._is_active_leader():
                 for schedule in active_schedules:
-                    if _was_planned_in_future(schedule, now_ms) or 0 < schedule.next_due_ms <= now_ms:
+                    if _clock_was_set_back(schedule, now_ms) or 0 < schedule.next_due_ms <= now_ms:
                         await self._fire(schedule)
             delays_ms = (schedule.next_due_ms - self._now_ms() for schedule in active_schedules if schedule.next_due_ms)
             delay_seconds = min(delays_ms, default=_MAX_SLEEP_SECONDS * 1000) / 1000
             timeout = None
-            if active_schedules and self._acting():
+            if active_schedules and self._is_active_leader():
                 timeout = min(max(delay_seconds, _MIN_SLEEP_SECONDS), _MAX_SLEEP_SECONDS)
             await wait_for_event(self._wake, timeout)
             self._wake.clear()
@@ -75,8 +80,8 @@ class Scheduler:
         deadline_seconds = schedule.starting_deadline_seconds
         try:
             next_ms = _next_firing_ms(schedule, now_ms)
-            if _was_planned_in_future(schedule, now_ms):
-                # Without an experiment or a reason, this command only corrects the due time and starts no task.
+            if _clock_was_set_back(schedule, now_ms):
+                # Only correct the due time. The command starts no task, because it carries no experiment.
                 await self._propose(FireSchedule(self._peer.state.term, name, schedule.next_due_ms, next_ms))
                 return
             last_due_ms = latest_due_ms(schedule.timing, schedule.next_due_ms, now_ms)
@@ -119,10 +124,10 @@ class Scheduler:
             LOGGER.warning("the schedule %s is due, but could not start: %s", command.name, error.message)
 
 
-def _was_planned_in_future(schedule: Schedule, now_ms: int) -> bool:
-    """Return whether the schedule's due time was computed at a time (`planned_ms`) that now lies in the future.
+def _clock_was_set_back(schedule: Schedule, now_ms: int) -> bool:
+    """Return whether the clock is now behind `planned_ms`, the time at which the schedule's due time was computed.
 
-    The clock was then running ahead, so the due time may be too late and must be computed again.
+    If so, the due time came from a clock that was running ahead. It may be too late and must be computed again.
     """
     return schedule.planned_ms > now_ms + MAX_DRIFT_SECONDS * 1000
 

@@ -33,7 +33,7 @@ class ApiServer:
     def __init__(self, services: PeerServices, clock: Clock) -> None:
         self._context = Context(services, clock)
         self._auth_failures = PerMinuteCounter()
-        self._fair_queue = CpuBudget()
+        self._cpu_budget = CpuBudget()
         self._listeners: list[HttpServer] = []
         self._socket_path: Path | None = None
 
@@ -84,7 +84,7 @@ class ApiServer:
         self._listeners.append(listener)
         context = self._context
         guard = Guard(
-            context.services, context.clock, self._auth_failures, self._fair_queue, policy, listener.mark_authenticated
+            context.services, context.clock, self._auth_failures, self._cpu_budget, policy, listener.mark_authenticated
         )
         for route in ROUTES:
             handler = guard.protect(

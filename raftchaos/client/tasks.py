@@ -38,7 +38,11 @@ POLL_INTERVAL_SECONDS = 3.0
 
 
 class TaskCalls(ClientBase):
-    """The methods of `Client` for tasks and events."""
+    """The methods of `Client` for tasks and events.
+
+    Tasks are read with `fresh=True`, which means that a response is never older than one that this client has already
+    received, even if it comes from another peer.
+    """
 
     async def submit(
         self,
@@ -169,10 +173,11 @@ class TaskCalls(ClientBase):
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished exploration with all its findings, which are taken from the task's report.
+        """Return a finished exploration, restoring any omitted findings from its report.
 
-        The stored summary of a task may omit findings to limit its size. `task.shed` lists the omitted details. The
-        task is returned unchanged if it is not an exploration, if nothing was omitted, or if its report is unavailable.
+        The cluster may omit findings from a stored task to limit its size, and `task.shed` then lists the omitted
+        details. The task is returned unchanged if it is not an exploration, if nothing was omitted, or if its report is
+        unavailable.
         """
         if task.exploration is None or not task.shed:
             return task

@@ -1,9 +1,9 @@
 """The checksummed layout of stored files, which distinguishes corruption from a torn (partly written) last record.
 
-A file starts with a header line that names its format and version. A *sealed file* then holds one record, and a log
-holds a sequence of records. Each record is laid out as:
+A file starts with the *file header*, a line that names its format and version. A *sealed file* then holds one record,
+and a log holds a sequence of records. Each record is laid out as follows. Its first two fields are the *record header*.
 
-    body length | CRC-32 of the body | CRC-32 of the first two fields | body
+    body length | CRC-32 of the body | CRC-32 of the record header | body
 
 Without the second checksum, a corrupt length in the middle of a log would look like an incomplete last record, and all
 later records would be lost silently.
@@ -16,21 +16,21 @@ import zlib
 from collections.abc import Iterator
 from typing import Final
 
-_RECORD_HEAD: Final = struct.Struct("<II")
-_HEAD_CHECKSUM: Final = struct.Struct("<I")
-_BODY_OFFSET: Final = _RECORD_HEAD.size + _HEAD_CHECKSUM.size
+_RECORD_HEADER: Final = struct.Struct("<II")
+_RECORD_HEADER_CHECKSUM: Final = struct.Struct("<I")
+_BODY_OFFSET: Final = _RECORD_HEADER.size + _RECORD_HEADER_CHECKSUM.size
 _TORN_WRITE_ZEROS: Final = 16  # This many zero bytes at the end of a file indicate a torn write rather than corruption.
 _SECTOR_BYTES: Final = 512  # A disk writes a sector atomically.
 
 
 def encode_record(body: bytes) -> bytes:
     """Prefix a body with its length and checksums."""
-    head = _RECORD_HEAD.pack(len(body), zlib.crc32(body))
-    return head + _HEAD_CHECKSUM.pack(zlib.crc32(head)) + body
+    record_header = _RECORD_HEADER.pack(len(body), zlib.crc32(body))
+    return record_header + _RECORD_HEADER_CHECKSUM.pack(zlib.crc32(record_header)) + body
 
 
 def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the end offset in the file and the body of each complete record.
+    """Yield `(end_offset, body)` for each complete record, where `end_offset` is the file offset just past the record.
 
     Iteration stops before an incomplete last record, which a crash of the process or the machine leaves behind.
 
@@ -50,9 +50,9 @@ def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     while offset < size:
         body_offset = offset + _BODY_OFFSET
         end = body_offset
-        head = data[offset : offset + _RECORD_HEAD.size]
-        if body_offset <= size and _head_checksum_at(data, offset) == zlib.crc32(head):
-            length, checksum = _RECORD_HEAD.unpack(head)
+        record_header = data[offset : offset + _RECORD_HEADER.size]
+        if body_offset <= size and _record_header_checksum_at(data, offset) == zlib.crc32(record_header):
+            length, checksum = _RECORD_HEADER.unpack(record_header)
             end += length
             body = data[body_offset:end]
             if end <= size and zlib.crc32(body) == checksum:
@@ -69,27 +69,31 @@ def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
         return
 
 
-def _head_checksum_at(data: bytes, record_offset: int) -> int:
-    """Return the stored checksum of the first two fields of the record at this offset."""
-    (checksum,) = _HEAD_CHECKSUM.unpack_from(data, record_offset + _RECORD_HEAD.size)
+def _record_header_checksum_at(data: bytes, record_offset: int) -> int:
+    """Return the stored checksum of the header of the record at this offset."""
+    (checksum,) = _RECORD_HEADER_CHECKSUM.unpack_from(data, record_offset + _RECORD_HEADER.size)
     return int(checksum)
 
 
 def seal(header: bytes, body: bytes) -> bytes:
-    """Return the content of a sealed file: the header line, followed by the body as one record."""
+    """Return the content of a sealed file: the file header `header`, followed by the body as one record."""
     return header + encode_record(body)
 
 
 def unseal(header: bytes, data: bytes) -> bytes:
-    """Verify a sealed file and return its body. Raises ValueError, which describes the damage."""
+    """Verify a sealed file and return its body. `header` is the expected file header.
+
+    Raises:
+        ValueError: The file is damaged. The message describes the damage.
+    """
     offset = len(header)
     if data[:offset] != header:
         raise ValueError(f"it begins with {data[:offset]!r}, expected {header!r}")
-    head = data[offset : offset + _RECORD_HEAD.size]
+    record_header = data[offset : offset + _RECORD_HEADER.size]
     body = data[offset + _BODY_OFFSET :]
-    if len(data) < offset + _BODY_OFFSET or _head_checksum_at(data, offset) != zlib.crc32(head):
+    if len(data) < offset + _BODY_OFFSET or _record_header_checksum_at(data, offset) != zlib.crc32(record_header):
         raise ValueError("its record header is truncated or does not match its checksum")
-    length, checksum = _RECORD_HEAD.unpack(head)
+    length, checksum = _RECORD_HEADER.unpack(record_header)
     if len(body) != length:
         raise ValueError(f"its content has {len(body)} bytes instead of {length}: the file was truncated or extended")
     if zlib.crc32(body) != checksum:

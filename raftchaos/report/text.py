@@ -92,7 +92,11 @@ def with_nonbreaking_spaces(text: str) -> str:
 
 
 def traffic_by_phase(report: TaskReport) -> dict[str, TrafficPhase]:
-    """Return the client traffic of each phase that is long enough, by label. The result is empty without traffic."""
+    """Return the client traffic of each phase, keyed by the phase's display label, such as "under faults".
+
+    The phases before and after the faults are omitted if they are too short. If no phase had any traffic, the result is
+    an empty dictionary.
+    """
     traffic = report.traffic.phases
     if not any(phase.requests or phase.hung_seconds for phase in traffic.values()):
         return {}
@@ -209,7 +213,10 @@ def active_seconds(run: RunView) -> float:
 
 
 def format_time_to_stop(report: TaskReport) -> str:
-    """Return a phrase such as `8 s of STEP` for the run that a breach stopped, or an empty string."""
+    """Return how long a step's faults were active before a breach stopped the run, as in `8 s of STEP`.
+
+    If several runs were stopped, the longest time is used. If none was, the result is an empty string.
+    """
     stopped_runs = [
         (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
     ]
@@ -227,7 +234,10 @@ def format_effects(run: RunView) -> str:
 
 
 def format_time_to_breach(report: TaskReport) -> str:
-    """Return a phrase such as `8 s of STEP` for the time until the service broke, or an empty string."""
+    """Return how long a step's faults were active before the breach that failed the task, as in `8 s of STEP`.
+
+    `report.task.broke_in` records that breach. If it is None, the result is an empty string.
+    """
     breach = report.task.broke_in
     return f"{format_duration(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
 
@@ -235,7 +245,8 @@ def format_time_to_breach(report: TaskReport) -> str:
 def format_time_to_detection(report: TaskReport) -> str:
     """Return the time until a probe first noticed a fault, with the name of that probe.
 
-    The result is empty if no probe did, or if the service broke, which `format_time_to_breach` already reports.
+    The result is empty if no probe noticed a fault. It is also empty if a breach failed the task, because
+    `format_time_to_breach` reports that case.
     """
     if report.task.broke_in:
         return ""

@@ -1,18 +1,14 @@
 """Converts incoming events into increments of the stored counters and latency histograms.
 
-Metrics are stored in *time buckets*, each of which covers one interval of time. A *ring* is a circular buffer of time
-buckets at one resolution. A *column* is one of a time bucket's counters.
+The input is either a *batch* of individual events or a *traffic bucket*, which holds counts from the proxy process. An
+*increment* is what such input adds to the metrics of one time interval. It is computed once, and then applied to the
+stored metrics at every time resolution.
 
-Events arrive either in a *batch* of individual events, or in a *traffic bucket*, which holds counts that the proxy
-process has already aggregated. An *increment* is what such input adds to one time bucket. It is computed once, and then
-applied to the ring of every resolution.
+Each counter is a *column*. Each latency histogram is a *row*: row 0 covers all events, and each of the busiest
+endpoints has a row of its own.
 
-A time bucket's latency histograms are the *rows* of a table. Row 0 covers all events, and each of the busiest endpoints
-has a row of its own. A *histogram bucket* is a range of latencies within a row.
-
-A *dimension* is an attribute by which events are counted, such as endpoint or status. A *name* is one of its values,
-and has an integer ID. The ID `NO_NAME` (-1) means that an event has no value in the dimension. The ID 0 is shared by
-all names that exceed the dimension's capacity.
+Events are counted by *dimensions*, such as endpoint or status. A *name* is a value of a dimension, and has an integer
+ID. The ID `NO_NAME` (-1) means that an event has no value. All names beyond a dimension's capacity share the ID 0.
 """
 
 from __future__ import annotations
@@ -36,7 +32,7 @@ _MAX_SPARSE_VALUES = 2_000
 
 
 class Increment(NamedTuple):
-    """The amounts to add to a time bucket for the events in the `step` seconds that start at `at`."""
+    """The amounts to add to the metrics for the events in the `step` seconds that start at `at`."""
 
     at: int
     step: int
@@ -45,13 +41,13 @@ class Increment(NamedTuple):
     counts: Ints
     """The amount to add to each of `columns`."""
     histogram_indices: Ints
-    """Distinct values of `histogram row * BUCKET_COUNT + histogram bucket`."""
+    """Distinct values of `row * BUCKET_COUNT + bucket`, where a bucket is a range of latencies within a histogram."""
     histogram_counts: Ints
     """The amount to add at each of `histogram_indices`."""
 
 
-def bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: BusiestEndpoints) -> Increment:
-    """Return the increment for a traffic bucket, and update the busiest endpoints with it."""
+def traffic_bucket_increment(traffic: TrafficBucket, columns: Columns, busiest: BusiestEndpoints) -> Increment:
+    """Return the increment for a traffic bucket, and add the bucket's events to `busiest`."""
     endpoint_names = columns.dimensions["endpoint"].names
     column_indices, counts = columns.increments_for(traffic)
     endpoint_events = np.zeros(len(busiest.weights), dtype=np.int64)

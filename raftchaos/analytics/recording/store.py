@@ -25,7 +25,7 @@ from raftchaos.analytics.recording.cardinality import BusiestEndpoints
 from raftchaos.analytics.recording.columns import Columns
 from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
 from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
-from raftchaos.analytics.recording.ingest import Increment, batch_increments, bucket_increment
+from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
 from raftchaos.analytics.series import Series
 from raftchaos.clock import Clock, SystemClock
@@ -133,7 +133,9 @@ class ChaosAnalytics:
         if node and "node" not in traffic.counts:
             errors = sum(errors for _, errors in traffic.counts.get("type", {}).values())
             traffic.counts["node"] = {node: (traffic.events, errors)}
-        self._apply_increment(bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1)
+        self._apply_increment(
+            traffic_bucket_increment(traffic, self._columns, self._busiest), traffic.at + traffic.step - 1
+        )
         self._columns.replace_idle_names(traffic.at)
         self.dropped["unsampled"] += traffic.unsampled
         self.recent.extend(samples)

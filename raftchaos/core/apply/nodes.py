@@ -165,6 +165,7 @@ def node_failed(transaction: Transaction, command: commands.NodeFailed) -> Comma
         return _incarnation_not_found(command.name, command.incarnation)
     if node.status is NodeStatus.FAILED:
         return results.ok(existing=True)
+    # This reason is shown with the node, so "its lease" is the node's lease. The leader grants each renewal.
     status_reason = "the leader could not renew its lease"
     incidents = _updated_incidents(node, transaction.context.wall_ms, run_reasons.NODE_FAILED)
     _set_status(

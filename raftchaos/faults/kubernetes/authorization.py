@@ -86,6 +86,7 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
     protected_namespaces = step.impersonation.spared if step.impersonation else ()
     checker = _ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
+        # The last argument, "", means that no consent is assumed: the pod or its namespace must have the annotation.
         namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected_namespaces}, ""))
     if radius.affects_all_pods:  # The node's consent covers its pods, except those that opt out.
         for pod in _list_pods_on_node(server, node):
@@ -105,7 +106,8 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
         NotFound: If a host cannot be resolved.
         ApiServerFailed: If the Kubernetes API cannot be queried.
     """
-    # If the user is unknown, `within` holds the only namespace that the experiment may affect.
+    # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace `within` if the
+    # user is unknown. If neither applies, there is nothing to check.
     if experiment.impersonation is None or not (experiment.impersonation.user or experiment.impersonation.within):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
@@ -164,7 +166,8 @@ class _ConsentChecker:
         """Return a pod's namespace, or raise `Refused` if the namespace is protected or the pod does not consent.
 
         Args:
-            default: The consent that applies if neither the pod nor its namespace has the annotation.
+            default: The annotation value to assume if neither the pod nor its namespace has the consent annotation. The
+                value "enabled" allows faults, and "" refuses them.
         """
         namespace = pod["metadata"]["namespace"]
         name = pod["metadata"]["name"]
@@ -202,7 +205,10 @@ def _check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Co
 
 
 def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, step: ResolvedStep) -> Iterator[Json]:
-    """Yield the current resources of the pods in a blast radius, omitting selected pods that no longer exist."""
+    """Fetch and yield the Kubernetes object of each pod in a blast radius.
+
+    A pod that the step selected is skipped if it no longer exists.
+    """
     if radius.controller_path:
         labels = urlencode(
             {"labelSelector": server.get(f"{radius.controller_path}/scale")["status"].get("selector", "")}

@@ -1,11 +1,12 @@
 """The report of a task as the API returns it: the faults that were injected and what all nodes observed.
 
-Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`.
+Time series in a report have one value for each *interval* of `stepMs` milliseconds, starting at `startMs`. Totals are
+given for each *phase* of the task: before, during and after the faults. In type names, *period* is a synonym for phase.
 
 A *probe* is a repeated check of the service's health. A *traffic probe* sends no requests of its own; it compares the
 observed requests with its *objectives*, such as a limit on errors or latency. A *load* is a stream of requests that
 raftchaos itself sends. A *search* tries faults automatically to find *weak spots*, which are minimal sets of faults
-that break the service.
+that break the service. A *cell* is the search's result for one fault or one pair of faults.
 """
 
 from __future__ import annotations
@@ -23,10 +24,10 @@ from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TaskPeriod = Literal["before", "faults", "after"]
-"""A period of a task: before the first fault, from the first fault to the end of the last one, or afterward."""
+"""A phase of a task: before the first fault, from the first fault to the end of the last one, or afterward."""
 
 TrafficPeriod = Literal[TaskPeriod, "now"]
-"""A period of a task, or the last seconds of a running task."""
+"""A phase of a task, or the last seconds of a running task."""
 
 
 class ProbeState(StrEnum):
@@ -75,7 +76,7 @@ class ReportedProbe(ApiObject, frozen=True):
 
 
 class TrafficPhase(ApiObject, frozen=True):
-    """The totals of the clients' traffic during one period."""
+    """The totals of the clients' traffic during one phase."""
 
     seconds: float
     requests: int
@@ -112,7 +113,7 @@ class ReportedTraffic(ApiObject, frozen=True):
     hung: tuple[int, ...] = ()
     """The zero-based indexes of the intervals that belong to a stall.
 
-    A stall is a period of 5 s or more in which clients waited and none got a response.
+    In a stall, clients wait for 5 s or more and none gets a response.
     """
 
 
@@ -184,9 +185,9 @@ class SearchSummary(ApiObject, frozen=True):
     progress: str = ""
     """The progress of the search, or empty once it has ended."""
     without_cell: tuple[tuple[int, ...], ...] = ()
-    """The single faults and pairs of faults that the search must cover but that have no result in `findings.cells`.
+    """The single faults and pairs of faults that the search must cover but for which it has no result.
 
-    Each is given in the same form as the `faults` of a cell.
+    The results, called cells, are in `task.findings.cells`. Each entry here has the same form as a cell's `faults`.
     """
 
 
@@ -217,7 +218,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     operations: dict[TaskPeriod, tuple[OperationView, ...]] = field(default_factory=dict)
     """The commands and queries that passed through the proxies, with the most frequent first.
 
-    They are grouped by period: `before` the first fault, during the `faults`, and `after` the last one.
+    They are grouped by phase: `before` the first fault, during the `faults`, and `after` the last one.
     """
     search: SearchSummary | None = None
     """The summary of the search for weak spots, or null if the task is not a search or has not started."""

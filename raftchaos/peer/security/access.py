@@ -140,7 +140,7 @@ class AccessManager:
             )
         access = self.peer.state.access
         nodes = self.peer.state.nodes
-        authority = identity.signer(access.signer) if access.signer else identity.signer()
+        authority = identity.ca_with_key(access.signer) if access.signer else identity.ca_with_key()
         if authority is None:
             voters = self.peer.log.status().quorum.voters
             other_voter_addresses = [

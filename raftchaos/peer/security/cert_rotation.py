@@ -106,7 +106,10 @@ class CertificateManager:
         self._last_problem = problem
 
     async def _reconcile(self) -> None:
-        """Bring this peer's trusted CAs, CA keys and certificate up to date."""
+        """Bring this peer's trusted CAs, CA keys and certificate up to date.
+
+        `self._identity.fingerprint` is the fingerprint of the CA that issued this peer's certificate.
+        """
         if self._identity.uses_external_ca:
             await asyncio.to_thread(self._identity.reload_if_changed)
             return
@@ -145,7 +148,7 @@ class CertificateManager:
 
     async def _publish_first_ca(self) -> None:
         """If this peer is the leader, propose adding the CA that it created to the replicated state."""
-        authority = self._identity.signer()
+        authority = self._identity.ca_with_key()
         if authority is not None and self._peer.log.status().leader_ready:
             certificate = certificate_to_pem(authority.certificate).decode()
             await self._propose(TrustAuthority(authority.fingerprint, certificate, replaces_all=True))
@@ -161,7 +164,7 @@ class CertificateManager:
             self._identity.folder.prune_authority_keys()
             return []
         missing_key_fingerprints = [
-            fingerprint for fingerprint in trusted_fingerprints if self._identity.signer(fingerprint) is None
+            fingerprint for fingerprint in trusted_fingerprints if self._identity.ca_with_key(fingerprint) is None
         ]
         for fingerprint in missing_key_fingerprints:
             self._broadcast(CaKeyRequest(fingerprint))
@@ -174,16 +177,16 @@ class CertificateManager:
 
     def _on_key_request(self, sender: str, request: CaKeyRequest) -> None:
         if sender not in self._peer.log.status().quorum.voters or self._identity.uses_external_ca:
-            LOGGER.warning("refused to send the CA's key to %s, which is not a voter", sender)
+            LOGGER.warning("refused to send the CA's key to %s: it is not a voter, or the CA is external", sender)
             return
-        authority = self._identity.signer(request.fingerprint)
+        authority = self._identity.ca_with_key(request.fingerprint)
         if authority is not None:
             self._peer.bus.send(sender, CaKeyResponse(authority.fingerprint, key_to_pem(authority.key).decode()))
 
     def _on_key(self, sender: str, response: CaKeyResponse) -> None:
         fingerprint = response.fingerprint
         trusted_ca = self._peer.state.access.authorities.get(fingerprint)
-        if trusted_ca is None or self._identity.uses_external_ca or self._identity.signer(fingerprint) is not None:
+        if trusted_ca is None or self._identity.uses_external_ca or self._identity.ca_with_key(fingerprint) is not None:
             return
         try:
             certificate = load_certificates(trusted_ca.certificate.encode())[0]
@@ -203,7 +206,7 @@ class CertificateManager:
         If this peer has the CA's key, it signs the certificate itself. Otherwise it requests a certificate from the
         other peers, and a later call installs the certificate that they send.
         """
-        authority = self._identity.signer(signer)
+        authority = self._identity.ca_with_key(signer)
         if authority is not None:
             await asyncio.to_thread(self._identity.renew, authority)
         elif self._received_chain:
@@ -218,7 +221,7 @@ class CertificateManager:
     def _on_certificate_request(self, sender: str, request: CertificateRequest) -> None:
         """Sign a certificate for the sender. Its identity comes from the connection, not from the request."""
         node = self._peer.state.nodes.get(sender)
-        authority = self._identity.signer(self._peer.state.access.signer)
+        authority = self._identity.ca_with_key(self._peer.state.access.signer)
         if node is None or authority is None or self._identity.uses_external_ca:
             return
         try:
@@ -275,7 +278,7 @@ class CertificateManager:
             is_trusted_by_all = all(
                 report is not None and newest_fingerprint in report.trusted_fingerprints for report in reports
             )
-            if is_trusted_by_all and self._identity.signer(newest_fingerprint) is not None:
+            if is_trusted_by_all and self._identity.ca_with_key(newest_fingerprint) is not None:
                 await self._propose(SignWith(newest_fingerprint))
         elif all(report is not None and report.issuer == newest_fingerprint for report in reports):
             for old_fingerprint in [

@@ -143,7 +143,7 @@ class PeerIdentity:
         certificate = self.folder.certificate()
         trusted_cas = self.folder.authorities()
         # Prefer the CA of the previous certificate, because other peers may not trust the newest CA yet.
-        authority = self.signer(self.folder.issuer_fingerprint()) or self.signer()
+        authority = self.ca_with_key(self.folder.issuer_fingerprint()) or self.ca_with_key()
         if not trusted_cas or (certificate is None and authority is None):
             raise HostEnvironmentError(
                 f"found no certificate in {self.folder.path}: the peer ran with --insecure, or files were deleted",
@@ -218,7 +218,7 @@ class PeerIdentity:
             return fingerprint_of(load_certificates(self._trusted_pem(), str(self._settings.tls_ca))[-1])
         return self.folder.issuer_fingerprint() or ""
 
-    def signer(self, fingerprint: str | None = None) -> CertificateAuthority | None:
+    def ca_with_key(self, fingerprint: str | None = None) -> CertificateAuthority | None:
         """Return the CA with this fingerprint, or None if this peer lacks its key.
 
         Without a fingerprint, return the newest CA whose key this peer has.

@@ -1,7 +1,7 @@
 """The control server of the proxy process, which executes the requests that arrive on its Unix socket.
 
 The *data plane* is the object that runs all proxies and their faults. The *main process* is the raftchaos process that
-controls the proxy process.
+controls the proxy process. A *key* identifies one fault on one proxy.
 
 The server handles several clients concurrently, each with one request at a time. The proxy process is *orphaned* while
 no main process is connected, and exits if it stays orphaned for too long.
@@ -171,15 +171,18 @@ class ControlServer:
     # descriptors that remain in `fds` are closed.
 
     async def _do_hello(self, argument: str | None, fds: list[int]) -> HandlerResult:
+        """Return the identity and state of this process. The argument is the client's role, such as "main"."""
         table = self._data_plane.fault_table
         proxies = [proxy.spec for proxy in self._data_plane.proxies.values()]
         return ProcessInfo(os.getpid(), VERSION, proxies, table.lease_end, table.keys()), []
 
     async def _do_lease(self, argument: LeaseExtension, fds: list[int]) -> HandlerResult:
+        """Extend a lease, which is the time until which faults may stay active."""
         self._data_plane.extend_lease(argument.end, argument.lease)
         return None, []
 
     async def _do_add_proxy(self, argument: ProxySpec, fds: list[int]) -> HandlerResult:
+        """Start a proxy on the listening socket in `fds`, and return the proxy's address."""
         if len(fds) != 1:
             raise UsageError(f"received {len(fds)} file descriptors, expected one (the listening socket)")
         sock = listening_socket(fds[0])
@@ -187,46 +190,57 @@ class ControlServer:
         return await self._data_plane.add_proxy(argument, sock), []
 
     async def _do_remove_proxy(self, argument: str, fds: list[int]) -> HandlerResult:
+        """Stop the proxy with the given name, along with its connections and faults."""
         await self._data_plane.remove_proxy(argument)
         return None, []
 
     async def _do_take_sockets(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Return the names of all proxies, and the descriptors of their listening sockets in the same order."""
         proxies = self._data_plane.proxies
         return list(proxies), [proxy.sock.fileno() for proxy in proxies.values()]
 
     async def _do_set_faults(self, argument: list[FaultSpec], fds: list[int]) -> HandlerResult:
+        """Replace all active faults with the given ones. Return the reason for each refused fault, by key."""
         return self._data_plane.set_faults(argument), []
 
     async def _do_inject(self, argument: FaultSpec, fds: list[int]) -> HandlerResult:
+        """Inject a fault, or change its parameters if it is already active."""
         self._data_plane.inject(argument)
         return None, []
 
     async def _do_revert(self, argument: list[str], fds: list[int]) -> HandlerResult:
+        """Revert the faults with the given keys, and return their effect counters by key."""
         return self._data_plane.revert(argument), []
 
     async def _do_effects(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Return the effect counters of all active and ended faults, by key."""
         return self._data_plane.fault_table.effects(), []
 
     async def _do_active(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Return the type and the proxy of each active fault, by key."""
         return self._data_plane.fault_table.types_and_proxies(), []
 
     async def _do_forget(self, argument: str, fds: list[int]) -> HandlerResult:
+        """Discard the effect counters of the ended fault with the given key."""
         self._data_plane.fault_table.forget(argument)
         return None, []
 
     async def _do_exchange(self, argument: TrialExchange, fds: list[int]) -> HandlerResult:
+        """Accept new trials (requests with chosen faults) from a search, and return the outcomes of earlier ones."""
         return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Return the telemetry. "Cells" is the protocol's term for buckets, each with one second of statistics."""
+        """Return the unsent per-second traffic statistics ("cells") and log lines, along with the traffic totals."""
         buckets, dropped_count = self._data_plane.take_buckets()
         log_lines = self._log_buffer.drain()
         return Telemetry(buckets, dropped_count, log_lines, self._data_plane.aggregator.traffic.to_builtins()), []
 
     async def _do_stats(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Return the counters of each proxy, by name."""
         return self._data_plane.stats(), []
 
     async def _do_shutdown(self, argument: None, fds: list[int]) -> HandlerResult:
+        """Stop the server, which makes the proxy process exit."""
         # Stop after a delay, so that the response can be sent first.
         asyncio.get_running_loop().call_later(limits.CONTROL_RETRY_DELAY, self.stop)
         return None, []

@@ -54,8 +54,9 @@ class RateLimit(HttpFault):
         super().__init__(parameters, seed)
         self._seconds_per_token = 1 / parameters.requests_per_second
         self._burst = parameters.burst
-        # The parameter `per` says which requests share a bucket. Any value other than "route" or "proxy" defines what
-        # identifies a client, such as its address or a header.
+        # The parameter `per` says which requests share a bucket: those of one "route", those of the whole "proxy", or
+        # those of one client. In the last case, `per` says how to tell clients apart, such as by address or by a
+        # header.
         self._shared_scope = parameters.per if parameters.per in ("route", "proxy") else ""
         self._client_key = None if self._shared_scope else ClientKey(parameters.per)
         # For each bucket key, the time at which the bucket will be full again.

@@ -26,7 +26,9 @@ class DynamicLabel(Enum):
     """
 
     NODES = "names of the registered nodes"
+    """For a metric that every peer exports."""
     MEMBERS = "names of the registered nodes; exported only by the leader"
+    """The same values as `NODES`, but for a metric that only the Raft leader exports."""
     VOTERS = "names of the other voters"
     SELF = "the name of this peer"
     RUNNING = f"ids of running, paused, reverting or recovering tasks (the newest {limits.MAX_TASK_SERIES})"
@@ -36,7 +38,9 @@ class DynamicLabel(Enum):
     PROXY = "the proxy of the operation"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
+    """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
     RELEASE = "the release"
+    """The version of raftchaos that this peer runs."""
     PYTHON = "the version of Python"
 
     def max_values(self, nodes: int, running: int, ended: int, voters: int) -> int:

@@ -51,7 +51,7 @@ def certify(
     signer: PeerIdentity, applicant: PeerIdentity, name: str = "", directory: str = "", request: str = ""
 ) -> str:
     """Sign a certificate request with the CA key of `signer`. The default request is that of `applicant`."""
-    authority = signer.signer()
+    authority = signer.ca_with_key()
     assert authority is not None
     return signer.sign(
         authority,

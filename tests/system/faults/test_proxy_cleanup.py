@@ -56,14 +56,14 @@ GRPC_HEADERS = [(b":method", b"POST"), (b":path", b"/shop.Cart/Add"), (b"content
 GRPC_REQUEST = (
     http2_codec.PREFACE
     + http2_codec.encode_frame(http2_codec.SETTINGS, 0, 0, b"")
-    + http2_codec.headers_frame(1, GRPC_HEADERS)
-    + http2_codec.data_frame(1, b"\0\0\0\0\1q", end=True)
+    + http2_codec.encode_header_block(1, GRPC_HEADERS)
+    + http2_codec.encode_data_frames(1, b"\0\0\0\0\1q", end=True)
 )
 GRPC_RESPONSE = (
     http2_codec.encode_frame(http2_codec.SETTINGS, 0, 0, b"")
-    + http2_codec.headers_frame(1, [(b":status", b"200"), (b"content-type", b"application/grpc")])
-    + http2_codec.data_frame(1, b"\0\0\0\0\1a")
-    + http2_codec.headers_frame(1, [(b"grpc-status", b"0")], end=True)
+    + http2_codec.encode_header_block(1, [(b":status", b"200"), (b"content-type", b"application/grpc")])
+    + http2_codec.encode_data_frames(1, b"\0\0\0\0\1a")
+    + http2_codec.encode_header_block(1, [(b"grpc-status", b"0")], end=True)
 )
 REDIS_EXCHANGE = (b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")
 POSTGRESQL_EXCHANGE = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")

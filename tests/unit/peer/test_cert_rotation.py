@@ -127,7 +127,9 @@ async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -
     cluster = TwoPeers(tmp_path, voters="ab")
     second = cluster.identities["b"]
     async with cluster.running("a", "b"):
-        await until(lambda: second.signer() is not None and cluster.state.access.identities["b"].trusted_fingerprints)
+        await until(
+            lambda: second.ca_with_key() is not None and cluster.state.access.identities["b"].trusted_fingerprints
+        )
         cluster.logs["a"].dropped_types.add(CaKeyResponse.__name__)
         new = await propose_new_ca(cluster)
         await until(lambda: new.certificate in second.folder.authorities())
@@ -136,7 +138,7 @@ async def test_a_new_ca_signs_only_when_each_voter_has_its_key(tmp_path: Path) -
         assert cluster.state.access.signer != new.fingerprint
         cluster.logs["a"].dropped_types.clear()
         await until(lambda: list(cluster.state.access.authorities) == [new.fingerprint])
-        assert second.signer(new.fingerprint) is not None
+        assert second.ca_with_key(new.fingerprint) is not None
         assert second.fingerprint == new.fingerprint
 
 
@@ -145,7 +147,7 @@ async def test_a_state_that_is_older_than_the_disk_changes_nothing_on_it(tmp_pat
     first = cluster.identities["a"]
     async with cluster.running("a", "b"):
         pass
-    old = first.signer()
+    old = first.ca_with_key()
     new = CertificateAuthority.create(CLUSTER)
     assert old is not None
     first.folder.write_authorities([old.certificate, new.certificate])
@@ -160,7 +162,7 @@ async def test_a_state_that_is_older_than_the_disk_changes_nothing_on_it(tmp_pat
     await until(lambda: serial(first) != before)
     assert first.fingerprint == old.fingerprint
     assert first.folder.authorities() == [old.certificate, new.certificate]
-    assert first.signer(new.fingerprint) is not None
+    assert first.ca_with_key(new.fingerprint) is not None
     cluster.network.heal()
     await until(lambda: first.folder.authorities() == [old.certificate])
     await until(lambda: len(list(first.folder.path.glob("authority-*.key"))) == 1)

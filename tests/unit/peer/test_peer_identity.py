@@ -80,7 +80,7 @@ def test_a_certificate_that_is_not_for_this_peer_is_not_taken(tmp_path: Path, wr
 def test_a_restart_while_the_ca_is_replaced_signs_with_the_one_that_others_trust(tmp_path: Path, signs: bool) -> None:
     clock = FakeWallClock()
     first = founder(tmp_path, clock=clock)
-    old = first.signer()
+    old = first.ca_with_key()
     new = CertificateAuthority.create(CLUSTER)
     assert old is not None
     first.folder.write_authorities([old.certificate, new.certificate])
@@ -131,7 +131,7 @@ def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, mon
     first = founder(tmp_path)
     observer = peer(tmp_path, "b")
     join_cluster(first, observer)
-    assert observer.signer() is None
+    assert observer.ca_with_key() is None
     killed = peer(tmp_path, "b")
     with monkeypatch.context() as patch:
         patch.setattr(killed.folder, "write_authorities", raise_os_error)
@@ -139,7 +139,7 @@ def test_a_survivor_without_the_key_of_the_ca_founds_its_own(tmp_path: Path, mon
             killed.resume("d" * 32)
     survivor = peer(tmp_path, "b")
     survivor.resume("d" * 32)
-    authority = survivor.signer()
+    authority = survivor.ca_with_key()
     assert authority is not None
     assert authority.cluster == "d" * 32
     assert survivor.fingerprint == authority.fingerprint

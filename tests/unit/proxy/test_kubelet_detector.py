@@ -9,7 +9,7 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
-from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, headers_frame
+from raftchaos.proxy.protocols.http2.codec import PREFACE, SETTINGS, encode_frame, encode_header_block
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver, fault
 
 PROBES = (
@@ -76,7 +76,7 @@ def test_a_grpc_probe_is_recognized_by_its_call() -> None:
         driver.client(PREFACE)
         driver.client(settings)
         assert driver.sent == [PREFACE + settings, settings]
-        driver.client(headers_frame(1, [(b":path", GRPC_HEALTH_PATH.encode()), (b"user-agent", agent)]))
+        driver.client(encode_header_block(1, [(b":path", GRPC_HEALTH_PATH.encode()), (b"user-agent", agent)]))
         assert (driver.over is None) is is_kubelet
         assert driver.over in (None, Reset)
 

@@ -126,7 +126,7 @@ class Http2Bridge(asyncio.Protocol):
             fields = pseudo_headers + [
                 (name, value) for name, value in event.headers if name not in _CONNECTION_SPECIFIC_HEADERS
             ]
-            self._transport.write(http2_codec.headers_frame(self._stream_id, fields, end=has_no_body))
+            self._transport.write(http2_codec.encode_header_block(self._stream_id, fields, end=has_no_body))
             if has_no_body:
                 del self._send_windows[self._stream_id]
         elif isinstance(event, h11.Data):
@@ -134,7 +134,7 @@ class Http2Bridge(asyncio.Protocol):
         else:
             # The event is the end of the request.
             if self._send_windows.pop(self._stream_id, None) is not None:
-                self._transport.write(http2_codec.data_frame(self._stream_id, b"", end=True))
+                self._transport.write(http2_codec.encode_data_frames(self._stream_id, b"", end=True))
             self._start_next_cycle()
 
     def _flush_body(self) -> bool:
@@ -142,7 +142,7 @@ class Http2Bridge(asyncio.Protocol):
         if self._stream_id not in self._send_windows:  # The stream is closed for sending.
             self._unsent_body = b""
         elif part := self._unsent_body[: max(0, min(self._send_windows.values()))]:
-            self._transport.write(http2_codec.data_frame(self._stream_id, part))
+            self._transport.write(http2_codec.encode_data_frames(self._stream_id, part))
             self._send_windows = {stream_id: window - len(part) for stream_id, window in self._send_windows.items()}
             self._unsent_body = self._unsent_body[len(part) :]
         return not self._unsent_body

@@ -255,8 +255,11 @@ class HeaderBlockDecoder:
     def apply_settings(self, payload: bytes) -> None:
         """Increase the limit on the dynamic table size if a SETTINGS frame asks for it. Never decrease the limit.
 
+        The receiver of the header blocks sets this limit. Its SETTINGS frame therefore travels in the direction
+        opposite to the blocks that this object decodes.
+
         Args:
-            payload: The payload of a SETTINGS frame from the endpoint that receives this direction's header blocks.
+            payload: The payload of that SETTINGS frame.
         """
         for position in range(0, len(payload) - _SETTING_BYTES + 1, _SETTING_BYTES):
             identifier, value = struct.unpack_from(">HI", payload, position)
@@ -284,7 +287,9 @@ class DirectionState:
         # The number of bytes at the start of `reader.buffer` that were already relayed.
         self.flushed_bytes = 0
         self.is_relaying_data_frame = False  # Whether part of a DATA frame has been relayed unchanged.
-        self.reencodes_headers = False  # Whether the receiver's HPACK table no longer matches the sender's.
+        # Whether header blocks must be re-encoded instead of relayed unchanged. This becomes necessary once the proxy
+        # changes, drops, delays or inserts a block, because the receiver's HPACK table then differs from the sender's.
+        self.reencodes_headers = False
         self.output: list[bytes] = []  # The bytes that are ready to be sent.
         self.deferred_frames: list[bytes] = []  # Frames that wait for the end of a partially relayed frame.
 
@@ -312,7 +317,7 @@ def encode_frame(kind: int, flags: int, stream_id: int, payload: bytes) -> bytes
     return struct.pack(">I", len(payload))[1:] + struct.pack(">BBI", kind, flags, stream_id) + payload
 
 
-def data_frame(stream_id: int, payload: bytes, *, end: bool = False) -> bytes:
+def encode_data_frames(stream_id: int, payload: bytes, *, end: bool = False) -> bytes:
     """Return `payload` as unpadded DATA frames of a size that every receiver accepts. `end` sets END_STREAM."""
     offsets = range(0, max(1, len(payload)), _DEFAULT_MAX_FRAME_BYTES)
     parts = [payload[offset : offset + _DEFAULT_MAX_FRAME_BYTES] for offset in offsets]
@@ -320,7 +325,7 @@ def data_frame(stream_id: int, payload: bytes, *, end: bool = False) -> bytes:
     return b"".join(encode_frame(DATA, flag, stream_id, part) for flag, part in zip(flags, parts, strict=True))
 
 
-def headers_frame(stream_id: int, fields: Iterable[tuple[bytes, bytes]], *, end: bool = False) -> bytes:
+def encode_header_block(stream_id: int, fields: Iterable[tuple[bytes, bytes]], *, end: bool = False) -> bytes:
     """Return the frames of a header block that does not refer to earlier blocks.
 
     Such a block stays valid when other blocks are dropped, inserted or reordered. It first sets the size of the

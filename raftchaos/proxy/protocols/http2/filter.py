@@ -303,14 +303,14 @@ class Http2Filter(ProtocolFilter):
             self._delay_frame(
                 stream,
                 direction,
-                http2_codec.headers_frame(stream.stream_id, fields, end=frame.ends_stream),
+                http2_codec.encode_header_block(stream.stream_id, fields, end=frame.ends_stream),
                 frame,
                 0,
                 now,
             )
         elif state.reencodes_headers:
             self._is_modified = True
-            state.enqueue(http2_codec.headers_frame(stream.stream_id, fields, end=frame.ends_stream))
+            state.enqueue(http2_codec.encode_header_block(stream.stream_id, fields, end=frame.ends_stream))
         else:
             state.enqueue(frame.raw)
 
@@ -346,7 +346,9 @@ class Http2Filter(ProtocolFilter):
         self._refund_window(direction, frame.window_bytes - len(payload))
         frames = b""
         if payload or (frame.ends_stream and not should_truncate):
-            frames = http2_codec.data_frame(stream.stream_id, payload, end=frame.ends_stream and not should_truncate)
+            frames = http2_codec.encode_data_frames(
+                stream.stream_id, payload, end=frame.ends_stream and not should_truncate
+            )
         self._is_modified = True
         if must_delay:
             self._delay_frame(stream, direction, frames, frame, len(message_ends), now)
@@ -365,7 +367,7 @@ class Http2Filter(ProtocolFilter):
         stream.closed = [True, True]
         stream.status = grpc_to_http_status(fields) or 0
         self._delay_frame(
-            stream, DOWNSTREAM, http2_codec.headers_frame(stream.stream_id, fields, end=True), frame, 0, now
+            stream, DOWNSTREAM, http2_codec.encode_header_block(stream.stream_id, fields, end=True), frame, 0, now
         )
 
     def _terminate_stream(self, stream: Http2Stream, action: StreamAction) -> None:
@@ -378,7 +380,7 @@ class Http2Filter(ProtocolFilter):
         else:
             to_client.reencodes_headers = True
             fields = action.trailers if stream.response_header_blocks else _GRPC_RESPONSE_HEADERS + action.trailers
-            to_client.enqueue(http2_codec.headers_frame(stream.stream_id, fields, end=True))
+            to_client.enqueue(http2_codec.encode_header_block(stream.stream_id, fields, end=True))
         if not action.replies_locally and not all(stream.closed):
             to_server.enqueue(http2_codec.rst_stream_frame(stream.stream_id, http2_codec.CANCEL))
         self._retire(stream, grpc_to_http_status(action.trailers or []) or 0)
