@@ -28,8 +28,8 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
     if hasattr(pytestconfig, "workerinput"):
         # The workers of pytest-xdist share the parent of their temporary directories.
         folder = folder.parent
-    with join_shared_peer(folder / "raftchaos") as member:
-        yield Chaos(member)
+    with join_shared_peer(folder / "raftchaos") as membership:
+        yield Chaos(membership)
 
 
 def pytest_assertrepr_compare(op: str, left: object, right: object) -> list[str] | None:

@@ -1,7 +1,8 @@
 """Matching of user-supplied regular expressions and globs in bounded time.
 
-Regular expressions use RE2, which never backtracks and so prevents ReDoS. Its running time is proportional to the
-length of the text times the size of the pattern, so larger patterns may search less text.
+Regular expressions use RE2, which never backtracks and so prevents ReDoS. RE2's running time is proportional to the
+length of the text times the size of the pattern. This module limits that product: the larger the pattern, the less text
+is searched.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ if TYPE_CHECKING:
 _MAX_PATTERN_BYTES: Final = 1 << 20
 """The memory limit of a compiled pattern. Patterns such as `\\pL{900}` exceed it and are rejected."""
 _MAX_SEARCH_STEPS: Final = 16 << 20
-"""The limit on pattern size times text bytes. A search of this cost takes at most 0.1 s.
+"""The limit on the product of the pattern's size and the text's length in bytes.
 
-The size is that of RE2's compiled program, and is about 20 for a typical pattern.
+A search at this limit takes at most 0.1 s. A pattern's size is the size of RE2's compiled program, typically about 20.
 """
 
 _LOOKAROUND_ADVICE: Final = "look-arounds are not supported; match the surrounding text too, or use a second probe"
@@ -103,12 +104,13 @@ def validate_regex(pattern: str) -> str | None:
 
 
 def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
-    """Return whether a regular expression matches anywhere in a text, or all of it if `full_match` is set.
+    """Return whether a regular expression matches anywhere in a text.
 
-    Unless `full_match` is set, `$` also matches before a newline at the very end of the text.
+    If `full_match` is set, the whole text must match. Otherwise, `$` also matches before a newline that ends the text.
 
     Raises:
-        TextTooLongError: The text is too long for a pattern of this size, and its start does not settle the result.
+        TextTooLongError: The text is too long for a pattern of this size, and the part that could be searched has no
+            definite match.
     """
     regex = _compile(pattern)
     data = text.encode(errors="replace")
@@ -116,7 +118,7 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
     max_bytes = _MAX_SEARCH_STEPS // regex.programsize
     if len(data) > max_bytes:
         match = find_match(data[:max_bytes])
-        # A match that ends at the cut may exist only because the rest of the text is missing.
+        # A match that ends exactly where the text was truncated might not be a match in the full text.
         if match is None or match.end() == max_bytes:
             message = f"the text is too long ({len(data)} bytes): only the first {max_bytes} were searched"
             raise TextTooLongError(message, hint="use a simpler pattern")
@@ -127,7 +129,11 @@ def search(pattern: str, text: str, *, full_match: bool = False) -> bool:
 
 
 def matches_shell_pattern(pattern: str, text: str) -> bool:
-    """Return whether the whole text matches a shell pattern with `*`, `?` and `[...]`. Raises TextTooLongError."""
+    """Return whether the whole text matches a shell pattern with `*`, `?` and `[...]`.
+
+    Raises:
+        TextTooLongError: The text is too long for a pattern of this size.
+    """
     return search(_translate_shell_pattern(pattern), text, full_match=True)
 
 

@@ -7,8 +7,8 @@ content is protected by checksums.
 
 Modules:
 
-- `record` defines the base classes and encodes and decodes records.
-- `wire` implements frames, and untyped messages for the processes that must start quickly.
+- `record` defines the base classes of records, and the functions that encode and decode them.
+- `wire` implements frames. It also provides untyped messages for processes that must start quickly.
 - `frames` sends and receives typed records in frames.
 - `formats` lists the stored formats and their versions.
 - `checksummed` implements the on-disk layout, which detects corruption and torn writes.

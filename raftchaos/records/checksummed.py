@@ -19,7 +19,7 @@ from typing import Final
 _RECORD_HEADER: Final = struct.Struct("<II")
 _RECORD_HEADER_CHECKSUM: Final = struct.Struct("<I")
 _BODY_OFFSET: Final = _RECORD_HEADER.size + _RECORD_HEADER_CHECKSUM.size
-_TORN_WRITE_ZEROS: Final = 16  # This many zero bytes at the end of a file indicate a torn write rather than corruption.
+_TORN_WRITE_ZEROS: Final = 16  # At least this many trailing zero bytes indicate a torn write, not corruption.
 _SECTOR_BYTES: Final = 512  # A disk writes a sector atomically.
 
 
@@ -32,39 +32,40 @@ def encode_record(body: bytes) -> bytes:
 def iter_records(data: bytes, start: int) -> Iterator[tuple[int, bytes]]:
     """Yield `(end_offset, body)` for each complete record, where `end_offset` is the file offset just past the record.
 
-    Iteration stops before an incomplete last record, which a crash of the process or the machine leaves behind.
+    Iteration stops without an error at a torn last record, which can result from a crash of the process or the machine.
 
     Args:
         data: The content of the file from `start` to its end.
         start: The file offset of the first record.
 
     Raises:
-        ValueError: A record is damaged in any other way.
+        ValueError: A record is corrupt rather than torn.
     """
     size = len(data)
     offset = 0
-    nonzero_end = len(data.rstrip(b"\0"))
+    trailing_zeros_start = len(data.rstrip(b"\0"))
     last_sector_offset = (start + size - 1) // _SECTOR_BYTES * _SECTOR_BYTES - start
-    # Trailing zeros indicate a torn write if there are enough of them, or if they fill the last sector.
-    torn_write_boundary = max(size - _TORN_WRITE_ZEROS, last_sector_offset)
+    # Trailing zeros indicate a torn write if there are at least `_TORN_WRITE_ZEROS` of them, or if they fill the last
+    # sector. In both cases, they start at or before this offset.
+    max_torn_zeros_start = max(size - _TORN_WRITE_ZEROS, last_sector_offset)
     while offset < size:
         body_offset = offset + _BODY_OFFSET
-        end = body_offset
+        record_end = body_offset
         record_header = data[offset : offset + _RECORD_HEADER.size]
         if body_offset <= size and _record_header_checksum_at(data, offset) == zlib.crc32(record_header):
             length, checksum = _RECORD_HEADER.unpack(record_header)
-            end += length
-            body = data[body_offset:end]
-            if end <= size and zlib.crc32(body) == checksum:
-                yield start + end, body
-                offset = end
+            record_end += length
+            body = data[body_offset:record_end]
+            if record_end <= size and zlib.crc32(body) == checksum:
+                yield start + record_end, body
+                offset = record_end
                 continue
         # A file system may extend a file before it writes the data, which then reads as zeros after a power failure.
-        is_all_zeros = nonzero_end <= offset
-        ends_in_unwritten_zeros = nonzero_end < end and nonzero_end <= torn_write_boundary
+        is_all_zeros = trailing_zeros_start <= offset
+        ends_in_unwritten_zeros = trailing_zeros_start < record_end and trailing_zeros_start <= max_torn_zeros_start
         is_torn_write = is_all_zeros or ends_in_unwritten_zeros
-        if end <= size and not is_torn_write:
-            damaged_part = "the header of the record" if end == body_offset else "the record"
+        if record_end <= size and not is_torn_write:
+            damaged_part = "the header of the record" if record_end == body_offset else "the record"
             raise ValueError(f"{damaged_part} at byte {start + offset} does not match its checksum")
         return
 

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 def write_record(path: Path, file_format: Format, value: Any) -> None:
-    """Atomically replace the file with a value that is made of records and plain data."""
+    """Atomically replace the file's content with `value`, which may consist of records and built-in types."""
     write_atomically(path, checksummed.seal(file_format.header, msgspec.msgpack.encode(value)))
 
 
@@ -26,7 +26,7 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
 
     Raises:
         UnsupportedFormat: If the file has another version of the format.
-        DataCorrupt: If the file is damaged or holds something else.
+        DataCorrupt: If the file is damaged, has a different format, or does not hold a valid `value_type`.
         HostEnvironmentError: If the file cannot be read.
     """
     try:
@@ -43,10 +43,10 @@ def read_record(path: Path, file_format: Format, value_type: type[T]) -> T | Non
 
 
 def check_format_versions(data_dir: Path) -> None:
-    """Raise `UnsupportedFormat` if any file of a data directory has a version that this build does not read.
+    """Raise `UnsupportedFormat` if a file in the data directory has a version that this build of raftchaos cannot read.
 
-    No file is changed. Damaged or unreadable files are ignored here: the code that uses a file knows whether the peer
-    can do without it.
+    No file is changed. Damaged or unreadable files are ignored here, because only the code that uses a file knows
+    whether raftchaos can run without that file.
     """
     for pattern, file_format in DATA_DIRECTORY_FILES.items():
         for path in sorted(data_dir.glob(pattern)):

@@ -1,14 +1,15 @@
 """The names and versions of the formats in which raftchaos stores data.
 
-A stored file begins with a header line such as `raftchaos halts 1`. A build reads exactly one version of each format.
-It refuses any other version with `UnsupportedFormat` and leaves the file as it is; there are no migrations.
+A stored file begins with a header line such as `raftchaos halts 1`, which gives the name and version of its format.
+Each build of raftchaos reads exactly one version of each format. It refuses any other version with `UnsupportedFormat`
+and leaves the file as it is; there are no migrations.
 
 Increase a version whenever a stored type changes, or when the meaning of a stored value (such as the name of a fault)
-changes. `tests/unit/test_stored_formats.py` fails until you do. The commands and the state inside Raft's files have
-their own versions, in `raftchaos.core`.
+changes. `tests/unit/test_stored_formats.py` fails until you do. The commands in the Raft log and the replicated state
+in Raft snapshots have their own versions, which are defined in `raftchaos.core`.
 
-This module uses only the standard library, because the *reaper* imports it: the watchdog process that reverts all
-faults if the main process dies.
+A *peer* is a running raftchaos daemon. Its *reaper* is the watchdog process that reverts all faults if the main process
+dies. This module uses only the standard library, because the reaper imports it.
 """
 
 from __future__ import annotations
@@ -28,9 +29,9 @@ _UNVERSIONED: Final = "record"
 """The format name that early builds wrote into every header, before formats had their own names and versions."""
 
 UPGRADE_HINT: Final = "upgrade this peer to the release that the others run"
-"""The hint for a command or snapshot of a later version."""
+"""The hint for a user whose peer encounters a Raft command or snapshot of a later version than it supports."""
 EARLIER_BUILD_HINT: Final = "an earlier build wrote this data: run that build on this peer too, or create a new cluster"
-"""The hint for a command or snapshot of an earlier version."""
+"""The hint for a user whose peer encounters a Raft command or snapshot of an earlier version than it supports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,16 +49,17 @@ class Format:
         return f"raftchaos {self.name} {self.version}\n".encode()
 
     def check_version(self, data: bytes, source: Path | str) -> None:
-        """Refuse data that another build wrote in another version of this format.
+        """Raise an error if the data has a different version of this format.
 
-        Data without a header of this format is not refused here. It is damaged, and its reader reports that.
+        Data whose header is missing or names a different format passes this check. Such data is damaged, and the code
+        that decodes it reports the damage.
 
         Args:
-            data: The content of a file, or at least its first `MAX_HEADER_BYTES`.
+            data: The content of a file, or at least its first `MAX_HEADER_BYTES` bytes.
             source: The name of the data in the error message.
 
         Raises:
-            UnsupportedFormat: If the header names another version.
+            UnsupportedFormat: If the header names another version, or comes from a build without format versions.
         """
         header = _HEADER.match(data)
         if header is None:
@@ -85,26 +87,29 @@ DATA_DIRECTORY: Final = Format(
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
-"""The format of the identity file, whose version stands for the data directory as a whole.
+"""The format of the peer's identity file. Its version serves as the version of the whole data directory.
 
-This version also covers the files that have no header of their own: keys, certificates and the audit trail. It is
-increased together with the version of the replicated state, so that a peer refuses the directory before it opens the
-Raft log.
+This version also covers the files that have no header of their own: keys, certificates and the audit trail. Increase it
+whenever the version of the replicated state increases, so that a peer refuses an incompatible directory before opening
+the Raft log.
 """
 HALTS: Final = Format("halts", 1, "move the file away, which discards any halts that only this peer knows about")
-"""The emergency stops (halts) that the peer obeys."""
+"""The emergency stops (halts) that are in effect on this peer."""
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
+"""The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
 TASK_REPORT: Final = Format("task-report", 3, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
+"""The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")
-"""The record of how to revert each fault.
+"""The journal that records how to revert each fault.
 
-Faults can outlive the build that injected them. If this version is ever increased, keep reading the earlier versions.
+A fault can still be active after raftchaos has been upgraded. If you ever increase this version, make an exception to
+the rule of one version per build, and keep the earlier versions readable.
 """
 _REJOIN: Final = "remove the node and let it join again with an empty data directory"
 RAFT_LOG: Final = Format("log", 2, _REJOIN)
-"""The Raft log. Its version also covers the payloads of the entries, apart from the commands inside them."""
+"""The Raft log. Its version also covers the payloads of the entries, but not the commands inside those payloads."""
 RAFT_SNAPSHOT: Final = Format("raft-snapshot", 1, _REJOIN)
 RAFT_VOTE: Final = Format("raft-vote", 1, _REJOIN)
 BACKUP: Final = Format("backup", 4, "take a new backup from a cluster that runs this build")

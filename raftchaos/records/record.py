@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Meta
 
 MAX_INT64: Final = 2**63 - 1
-"""The largest signed 64-bit integer. Databases and JSON parsers cannot be relied on for larger ones."""
+"""The largest signed 64-bit integer. Databases and JSON parsers may not support larger integers."""
 _MAX_FLOAT: Final = 1.7976931348623157e308
 
 Integer = Annotated[int, Meta(ge=-MAX_INT64 - 1, le=MAX_INT64)]
@@ -35,7 +35,10 @@ class Record(msgspec.Struct, frozen=True, rename="camel", forbid_unknown_fields=
 
 
 class PeerMessage(msgspec.Struct, frozen=True, rename="camel", tag=True):
-    """The base class of messages between peers. Unknown fields, which other releases may send, are ignored."""
+    """The base class of messages between peers (raftchaos daemons).
+
+    Unknown fields are ignored, because the sender may run a different release.
+    """
 
 
 def pack(value: Any) -> bytes:

@@ -1,21 +1,21 @@
 """Render the report of a task (a submitted experiment) as a file for people, for CI, or for other tools.
 
-Every format is a pure function of a `TaskReport`, the record that the API returns.
-Each format has a module of the same name with a function `render`, which is imported only when it is needed:
+Each format has a module of the same name, which is imported only when it is needed. The module's `render` function is a
+pure function of a `TaskReport`, the object that the API returns.
 
 - `html`: a self-contained page, built with `markup` (escaping) and `charts` (the SVG timeline).
 - `markdown`: for a pull request or a wiki.
 - `junit`: JUnit XML, for the test pages of CI servers.
-- `json`: the record itself.
+- `json`: the `TaskReport` itself.
 
 The formats share these modules:
 
-- `text`: the formatting of numbers, durations, runs and tables.
+- `text`: the formatting of numbers, durations and table rows.
 - `advice`: the suggested next steps for each verdict.
-- `weak_spots`: the wording of a search for *weak spots*, the minimal sets of faults that break a service. The command
-  line, the web console and the MCP server use it too.
+- `weak_spots`: the text that describes the results of a search for *weak spots*, the minimal sets of faults that break
+  a service. The command line, the web console and the MCP server use this module too.
 
-`regression` generates an ordinary experiment that reproduces one weak spot.
+`regression` generates an experiment that reproduces one weak spot without searching for it again.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ FORMATS: Final = {
 
 
 def render_reports(*reports: TaskReport, form: str) -> str:
-    """Render a report in `form`, one of the `FORMATS`. Only `junit` accepts more than one report."""
+    """Render the reports in the format named `form`, a key of `FORMATS`. Only `junit` accepts more than one report."""
     text: str = importlib.import_module(f"raftchaos.report.{form}").render(*reports)
     return text
 

@@ -1,4 +1,4 @@
-"""Suggest next steps to the reader of a report, based on the task's verdict and the category of its reason.
+"""Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
 
 A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
 pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break a service.
@@ -26,14 +26,17 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     AssertionKind.ANOMALIES: "Check what else the fault affected.",
 }
-"""The advice for each kind of assertion that did not hold."""
+"""The advice for a failed assertion, keyed by the assertion's kind (its `claim` field)."""
 _SERVICE_CATEGORIES: Final = (
     ReasonCategory.ASSERTION,
     ReasonCategory.UNDECIDED,
     ReasonCategory.STEADY_STATE,
     ReasonCategory.UNHEALTHY_BASELINE,
 )
-"""The reason categories for which a search gets the same advice as any other experiment."""
+"""The reason categories that concern the service under test rather than the search itself.
+
+A search that ends for such a reason gets the same advice as any other experiment.
+"""
 
 
 class Advice(NamedTuple):
@@ -96,12 +99,12 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         failed_probe = next(
             (probe for probe in report.probes if report_text.caused_verdict(report, probe) and probe.told), None
         )
-        when = ""
+        time_phrase = ""
         if failed_probe:
             first_failure = failed_probe.told[0]
-            when = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
+            time_phrase = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
         causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
-        return [Advice(f"Check the service's logs{when}. Typical causes: {causes}."), rerun]
+        return [Advice(f"Check the service's logs{time_phrase}. Typical causes: {causes}."), rerun]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         return [
             Advice("Make the service healthy first: no fault was injected."),
@@ -122,10 +125,13 @@ def _general_advice(report: TaskReport) -> list[Advice]:
             Advice("See what each step would affect.", "raftchaos run FILE --dry-run"),
         ]
     failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
-    where = f" on {failed_node}" if failed_node else ""
-    return [Advice(f"See what the peer{where} lacks for this fault.", "raftchaos fault types"), rerun]
+    node_phrase = f" on {failed_node}" if failed_node else ""
+    return [Advice(f"See what the peer{node_phrase} lacks for this fault.", "raftchaos fault types"), rerun]
 
 
 def _has_bisection(report: TaskReport) -> bool:
-    """Return whether a step of the experiment searched for the breaking point of the service."""
+    """Return whether the experiment used bisection to find the fault strength at which the service breaks.
+
+    The steps of a bisection have a `stage`, which is their position in the bisection.
+    """
     return report.experiment is not None and any(step.stage for step in report.experiment.steps)

@@ -1,10 +1,14 @@
-"""Draw the timeline of an experiment's report as SVG: lanes for faults and probes above charts of client traffic.
+"""Draw the timeline of an experiment's report as SVG.
 
-A *lane* is a row of horizontal bars. A *probe* is a repeated health check, and a *run* is one step of the experiment on
-one node. The *baseline* is the period before the first fault.
+The timeline has a *lane* (a row of horizontal bars) for each step and each probe, followed by charts of the client
+traffic. A *probe* is a repeated health check, and a *run* is one step of the experiment on one node. The *baseline* is
+the period before the first fault.
 
-All plots share one time axis and are as wide as the page allows. Horizontal positions are therefore percentages, and
-only the curves are scaled, so that text is not distorted.
+All plots share one time axis and stretch to the width of the page. Horizontal positions are therefore percentages. Only
+the curves use SVG scaling, because scaling would distort text.
+
+In a report, `step_ms` is the interval between the values of a time series, and is unrelated to the experiment's steps.
+`traffic.hung` lists the indexes of the *stalled* intervals, in which clients waited and none got a response.
 """
 
 from __future__ import annotations
@@ -29,9 +33,9 @@ _TICK_SPACINGS_SECONDS: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 18
 _WIDEST_TICK_SPACING_SECONDS: Final = 14_400
 _MAX_TICKS: Final = 6
 _MIN_BASELINE_MS: Final = 20_000
-"""The minimum length of the baseline that is shown before the first fault."""
+"""The baseline is never cropped to less than this length."""
 _INCOMPLETE_TAIL_MS: Final = 3_000
-"""The length of the final period that is omitted, because not all nodes have delivered its data."""
+"""The length of the period that is omitted at the end, because not all nodes have delivered their data for it."""
 _MIN_LABEL_DISTANCE_PERCENT: Final = 14
 """Labels that are closer than this share of the width would overlap on a phone."""
 _EDGE_PERCENT: Final = 4
@@ -47,10 +51,10 @@ PROBE_STATE_LABELS: Final = {
 
 STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
 _COLORS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
-"""The colors of the light theme, which comes first in the style sheet.
+"""The colors of the light theme, by CSS variable name.
 
-Shapes also carry these colors as attributes. CI servers strip the styles from reports, and shapes without a color would
-be black.
+The light theme comes first in the style sheet, so the matches are reversed to let its values win. Each shape also gets
+its color as an SVG attribute, because CI servers strip the styles from reports and the shape would then be black.
 """
 
 Values = Sequence[float | None]
@@ -59,8 +63,8 @@ Values = Sequence[float | None]
 def crop_to_timeline(report: TaskReport) -> TaskReport:
     """Return a copy of the report whose series are limited to the period that the timeline shows.
 
-    The timeline shows only the period that has data. Its baseline is limited to about half the length of the
-    experiment.
+    That period starts no earlier than the first data. It includes a baseline of at most half the length of the
+    experiment, or `_MIN_BASELINE_MS` if that is longer.
     """
     traffic = report.traffic
     task = report.task
@@ -115,7 +119,7 @@ class TimeAxis(NamedTuple):
         return min(100.0, max(0.0, 100 * (wall_ms - self.start_ms) / (self.end_ms - self.start_ms)))
 
     def ticks(self) -> Iterator[int]:
-        """Yield the times of the tick marks, which lie at round distances from the origin."""
+        """Yield the times of the tick marks, which are evenly spaced and aligned with `origin_ms`."""
         seconds = (self.end_ms - self.start_ms) / 1000
         spacings = (spacing for spacing in _TICK_SPACINGS_SECONDS if seconds / spacing <= _MAX_TICKS)
         spacing_ms = 1000 * next(spacings, _WIDEST_TICK_SPACING_SECONDS)
@@ -174,7 +178,11 @@ def _row(label: Markup | str, plot: Markup, css_class: str = "") -> Markup:
 
 
 def _fault_lanes(report: TaskReport, axis: TimeAxis) -> Iterator[Markup]:
-    """Yield a lane for each step that became active. Runs that began and ended in the same seconds share a bar."""
+    """Yield a lane for each step whose faults became active.
+
+    Runs share a bar if their start and end times are equal when truncated to whole seconds. A run's `active_ms` is the
+    time at which its faults became active, or 0 if they never did.
+    """
     for step in report.task.steps:
         runs_by_period: dict[tuple[int, int], list[RunView]] = {}
         for run in step.runs:
@@ -259,23 +267,23 @@ def _chart(
     """
     highest = max((value for curve in curves for value in curve.values if value is not None), default=0.0)
     top = min(max_value, max(2.0, _round_up(max(highest, 1.0))))
-    grid_values = {0.0: top, 0.5: top / 2}
+    grid_value_by_position = {0.0: top, 0.5: top / 2}
     line_color = _COLORS["line"]
     grid = [
         tag(
             "line",
             x1="0",
             x2="100%",
-            y1=f"{100 * fraction:g}%",
-            y2=f"{100 * fraction:g}%",
+            y1=f"{100 * position:g}%",
+            y2=f"{100 * position:g}%",
             class_="grid",
             stroke=line_color,
         )
-        for fraction in grid_values
+        for position in grid_value_by_position
     ]
     labels = [
-        tag("text", format_label(value), x=4, y=_CHART_HEIGHT_PX * fraction + 12, class_="value")
-        for fraction, value in grid_values.items()
+        tag("text", format_label(value), x=4, y=_CHART_HEIGHT_PX * position + 12, class_="value")
+        for position, value in grid_value_by_position.items()
     ]
     point_count = len(curves[0].values)
     line_style = {"fill": "none", "vector_effect": "non-scaling-stroke"}
@@ -317,7 +325,8 @@ def _chart(
 def _path_data(values: Values, top: float) -> str:
     """Return the SVG path data of a curve, with a gap for each missing value.
 
-    Each point lies in the middle of its interval. A step line would be more accurate, but is harder to read.
+    `top` is the value at the top of the chart. Each value is drawn at the middle of its time interval, and the points
+    are joined by straight lines. A staircase plot would be more accurate, but is harder to read.
     """
     segments = []
     command = "M"
@@ -334,7 +343,7 @@ def _path_data(values: Values, top: float) -> str:
 
 
 def _round_up(value: float) -> float:
-    """Return a round number slightly above `value`, whose half is also round."""
+    """Return a round number at least 5% above `value`. Half of the result is round too, for the middle grid line."""
     magnitude = 10.0 ** math.floor(math.log10(value))
     return next(
         magnitude * factor for factor in (1, 1.6, 2, 3, 4, 5, 6, 8, 10, 12) if magnitude * factor >= 1.05 * value

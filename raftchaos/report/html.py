@@ -38,7 +38,7 @@ _NOTE_STYLES: Final = {
     **dict.fromkeys((NoteKind.NEVER_TOGETHER, NoteKind.KNOWN, NoteKind.OUTLOOK), ("–", Verdict.OBSERVED)),
     NoteKind.HELD: ("✓", Verdict.PASSED),
 }
-"""For each kind of note, its symbol and the verdict whose color it has."""
+"""For each kind of note, its symbol and the verdict whose color is used to display it."""
 _PROBE_LEGEND: Final = [
     fragment
     for state, label in charts.PROBE_STATE_LABELS.items()
@@ -51,8 +51,9 @@ def _csp_hash(text: str) -> str:
 
 
 STYLE_HASH: Final = _csp_hash(charts.STYLE)
+"""The Content Security Policy hash of the page's only style sheet."""
 SCRIPT_HASH: Final = _csp_hash(_SCRIPT)
-"""The Content Security Policy hash of the page's only script. `STYLE_HASH` is that of its only style sheet."""
+"""The Content Security Policy hash of the page's only script."""
 
 
 def render(report: TaskReport) -> str:
@@ -142,7 +143,7 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
 
 
 def _note_item(note: SearchNote) -> Markup:
-    """Return the list item for a note of a search, with its symbol and its advice."""
+    """Return the list item for a note (a search result other than a weak spot), with its symbol and its advice."""
     symbol, verdict = _NOTE_STYLES[note.kind]
     children = [
         tag("b", symbol, aria_hidden="true"),
@@ -160,7 +161,7 @@ def _with_code_spans(text: str) -> list[str]:
 
 
 def _clients_section(report: TaskReport) -> Markup | None:
-    """Return a table that compares the client traffic before, under and after the faults."""
+    """Return a table that compares the client traffic before, during and after the faults."""
     phases = report_text.traffic_by_phase(report)
     if not phases:
         return None
@@ -168,15 +169,16 @@ def _clients_section(report: TaskReport) -> Markup | None:
     rows = [
         [name, *values] for name, *values in zip(names, *map(report_text.phase_cells, phases.values()), strict=True)
     ]
-    loads = report_text.format_names([load.name for load in report.experiment.load] if report.experiment else [])
+    load_names = report_text.format_names([load.name for load in report.experiment.load] if report.experiment else [])
     return _section(
         "What clients saw",
         _table(["", *phases], rows, "small"),
-        tag("p", f"The clients are the load of the experiment: {loads}.", class_="hint") if loads else None,
+        tag("p", f"The clients are the load of the experiment: {load_names}.", class_="hint") if load_names else None,
     )
 
 
 def _assertions_section(report: TaskReport) -> Markup | None:
+    # `held` is whether the assertion held (None if unknown), and `told` is the sentence that describes the result.
     results = [
         (report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], assertion.told)
         for assertion in report_text.assertion_results(report)
@@ -216,6 +218,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
             "p50": traffic.p50,
             "p95": traffic.p95,
             "p99": traffic.p99,
+            # `hung` lists the indexes of the intervals in which clients waited and none got a response.
             "hung": traffic.hung,
         },
     }
@@ -256,6 +259,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
         [
             probe.name,
             probe.type,
+            # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
             *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown)),
             _first_failure(probe),
         ]
@@ -362,7 +366,7 @@ def _section(title: str, *children: Markup | None) -> Markup:
 def _table(headers: Sequence[str], rows: Sequence[Sequence[str]], css_class: str | None = None) -> Markup | None:
     """Return a table without its empty columns, or None if there are no rows.
 
-    On a narrow screen, each row becomes a list of labeled cells, unless the class of the table is `small`.
+    On a narrow screen, each row becomes a list of labeled cells, unless `css_class` is `small`.
     """
     if not rows:
         return None

@@ -1,8 +1,10 @@
 """Render the reports of experiments as JUnit XML, for the test pages of GitLab, Jenkins and other CI servers.
 
-There is a test case for the verdict, and one for each assertion, step, *probe* (health check) and *weak spot* (a
-minimal set of faults that breaks the service, found by a *search*). A failed check becomes a `failure`, an inconclusive
-result an `error`, and anything that did not take place is `skipped`.
+There is one test case for the verdict, and one for each assertion, step, probe and weak spot. A *probe* is a health
+check. A *weak spot* is a minimal set of faults that breaks the service, and a *search* is an experiment that looks for
+weak spots.
+
+A test case contains a `failure` element if it failed, `error` if it was inconclusive, and `skipped` if it did not run.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from raftchaos.report.weak_spots import format_note
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 _ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
 _COUNTED_ELEMENTS: Final = {"tests": None, "failures": "failure", "errors": "error", "skipped": "skipped"}
-"""For each count attribute of a suite, the element that marks the cases to count. None counts all cases."""
+"""Maps each count attribute of a suite to the child element that a case must have to be counted (None: all cases)."""
 _FAILED_STATUSES: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 _SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
 
@@ -52,6 +54,7 @@ def _suite(report: TaskReport) -> XML.Element:
                 assertion.name,
                 "assertions",
                 0.0,
+                # `held` is whether the assertion held (None if unknown), and `told` describes the result.
                 (_ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
             )
             for assertion in report_text.assertion_results(report)
@@ -81,7 +84,10 @@ def _suite(report: TaskReport) -> XML.Element:
 
 
 def _search_cases(report: TaskReport) -> Iterator[XML.Element]:
-    """Yield the test cases of a search. A weak spot has a stable name, so that CI can track it across runs."""
+    """Yield a test case for each weak spot of a search, and for each of its notes (warnings and other results).
+
+    The name of a weak spot is stable, so that a CI server can track it across builds.
+    """
     if report.search is None:
         return
     for spot in report.search.weak_spots:
@@ -112,7 +118,8 @@ def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:
     if report_text.caused_verdict(report, probe):
         return _verdict_outcome(report)
-    has_run = probe.asked or probe.unknown  # These count the checks with and without a result.
+    # `asked` counts the checks, `unknown` the attempts without a result.
+    has_run = probe.asked or probe.unknown
     return ("", "") if has_run else ("skipped", "the probe did not run")
 
 

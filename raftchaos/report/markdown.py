@@ -39,6 +39,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
     if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
+            # `held` is whether the assertion held (None if unknown), and `told` describes the result.
             verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]
             description = assertion.told
             yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {_escape(description)}"
@@ -61,6 +62,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [
+            # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
             [probe.name, probe.type, *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
@@ -104,7 +106,7 @@ def _table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[st
 
 
 def _escape_outside_code(text: str) -> str:
-    """Escape a text, but keep the code spans between backticks."""
+    """Escape text for Markdown, but leave the code spans between backticks unchanged."""
     return "".join(
         f"`{fragment}`" if index % 2 else _escape(fragment) for index, fragment in enumerate(text.split("`"))
     )

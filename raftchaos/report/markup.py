@@ -12,13 +12,13 @@ class Markup(str):
 
 
 def tag(name: str, *children: str | None, **attributes: str | float | None) -> Markup:
-    """Return an element.
+    """Return the markup of an HTML or SVG element.
 
     Args:
         name: The name of the element.
         children: Its content. Strings are escaped unless they are `Markup`, and None is omitted.
-        attributes: Its attributes. An attribute whose value is None is omitted. In a name, a trailing underscore is
-            dropped, as in `class_`, and other underscores become hyphens.
+        attributes: Its attributes. An attribute whose value is None is omitted. In an attribute's name, a trailing
+            underscore is dropped (as in `class_`), and other underscores become hyphens.
     """
     attribute_text = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(_format_attribute(value))}"'

@@ -1,7 +1,8 @@
 """Generate a regression test for a weak spot: an ordinary experiment that fails until the weak spot is fixed.
 
-A *weak spot* is a minimal set of faults that breaks a service. It is found by a *search* (called `Exploration` in the
-model), which tries *candidate* faults on selected requests. The search's *entry* is the proxy in front of the service.
+A *weak spot* is a minimal set of faults that breaks a service. It is found by a *search*, an experiment that tries
+*candidate* faults on selected requests. `Exploration` holds the settings of a search. The search's *entry* is the proxy
+in front of the service.
 
 An experiment's *steady state* is the set of health checks (*probes*) that the service must pass, and a *load* is
 traffic that raftchaos itself sends.
@@ -37,7 +38,10 @@ from raftchaos.report.weak_spots import describe_weak_spots
 Json = dict[str, Any]
 
 _STEP_SECONDS: Final = 30
-"""The duration of the step. It is several times longer than the burst of failures that a probe tolerates."""
+"""The duration of the generated experiment's only step.
+
+It is several times as long as the burst of failures that a probe tolerates.
+"""
 
 
 class RegressionExperiment(NamedTuple):
@@ -47,22 +51,22 @@ class RegressionExperiment(NamedTuple):
     """The lines that a user should read before running the experiment."""
     document: Json
     needs_secrets: bool
-    """Whether the document contains placeholders for secrets, which reports do not include."""
+    """Whether the document has placeholders that the user must replace with secrets. Reports never contain secrets."""
 
 
 def regression_experiment(report: TaskReport, number: int) -> RegressionExperiment:
     """Return the experiment that reproduces a weak spot.
 
-    It injects the faults of the weak spot into all requests, and keeps the steady state, loads, hooks, nodes and safety
-    settings of the search.
+    The experiment injects the faults of the weak spot into all requests. It keeps the steady state, loads, hooks, nodes
+    and safety settings of the search.
 
     Args:
         report: The report of the search.
         number: The number of the weak spot, starting at 1.
 
     Raises:
-        UsageError: The task was not a search.
-        NotFound: The task has no such weak spot, or no node has kept its experiment.
+        UsageError: The report does not belong to a search.
+        NotFound: The search found no such weak spot, or no node still stores the search's experiment document.
     """
     task = report.task
     if task.exploration is None:
@@ -106,6 +110,10 @@ def regression_experiment(report: TaskReport, number: int) -> RegressionExperime
 
 
 def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
+    """Yield remarks on how the generated experiment compares with the search.
+
+    A *sequential* search also injects its faults into all requests, one set of faults at a time.
+    """
     comparison = "Like" if exploration.is_sequential else "Unlike"
     yield f"{comparison} the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
@@ -142,17 +150,18 @@ def _steady_state(search: ResolvedOrchestration, exploration: Exploration) -> It
     """Yield the probes of the search, adjusted so that they cover the requests with faults.
 
     A search's probes ignore the requests that get faults, but a regression test must check exactly those requests. The
-    probes of the entry and of the loads therefore apply during the faults again. The entry's probe also gets objectives
-    for everything that the search counted as a failure.
+    traffic probes that observe the entry or a load are therefore enabled for the fault phase (`CHAOS`) as well. The
+    entry's probe also gets the search's limits on the error rate and on latency. `probe.during` lists the phases in
+    which a probe is enabled.
     """
     objectives: Json = {"errorShareBelow": exploration.error_share} if exploration.error_share else {}
     objectives |= {"latency": {"belowMs": exploration.late_ms}} if exploration.late_ms else {}
     for probe in search.steady_state:
         is_entry_probe = probe.parameters.get("proxy") == exploration.entry
         if probe.type == traffic.PROBE.type and (is_entry_probe or "load" in probe.parameters):
-            during = tuple(phase for phase in ProbePhase if phase in (*probe.during, ProbePhase.CHAOS))
+            phases = tuple(phase for phase in ProbePhase if phase in (*probe.during, ProbePhase.CHAOS))
             expectations = {**objectives, **probe.expect} if is_entry_probe else probe.expect
-            yield replace(probe, during=during, expect=expectations)
+            yield replace(probe, during=phases, expect=expectations)
         elif probe.during:
             yield probe
 
@@ -175,14 +184,15 @@ def _node_selector(rule: SourcePolicy | TargetRule) -> Any:
 
 
 def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list[CandidateFault]:
-    """Return one fault for each protocol (HTTP, gRPC) that the proxy carried, according to `reach`.
+    """Return a variant of the candidate fault for each protocol (HTTP, gRPC) that its proxy carried.
 
-    A search adapts each fault to the protocol of the request. An ordinary experiment does not, so it needs both
-    variants.
+    A search adapts each fault to the protocol of the request. An ordinary experiment does not, so it needs one variant
+    per protocol. `reach` holds the proxy's request counts from the search.
     """
     fault = decode_candidate(candidate)
     if reach is None or not reach.requests:
         return [fault]
+    # `candidate.everybody` is true if the search applied this fault to all requests rather than to selected ones.
     http = http_equivalent(fault, is_global=candidate.everybody)
     grpc_request_count = reach.calls
     grpc = grpc_equivalent(fault) if grpc_request_count and candidate.type not in BYTE_STREAM_TYPES else None
@@ -192,11 +202,14 @@ def _faults_per_protocol(candidate: Candidate, reach: ProxyReach | None) -> list
 
 
 def _fault_document(proxy: str, fault: CandidateFault) -> Json:
-    """Return a fault in the form that it has in a document. Durations and status codes are kept even if default."""
+    """Return a fault in the form that it has in a document.
+
+    Parameters with default values are omitted, except for nonzero durations and status codes.
+    """
     parameters = fault.parameters.to_document()
     non_defaults = _without_defaults(type(fault.parameters), parameters)
-    strengths = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
-    return {"type": fault.type, "parameters": {"proxy": proxy, **strengths, **non_defaults}}
+    durations_and_codes = {name: value for name, value in parameters.items() if value and name.endswith(("Ms", "Code"))}
+    return {"type": fault.type, "parameters": {"proxy": proxy, **durations_and_codes, **non_defaults}}
 
 
 def _without_defaults(model: type[SpecModel], values: Mapping[str, Any]) -> Json:

@@ -30,7 +30,7 @@ ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
 _ENDPOINT_LABEL_START = '{endpoint="'
 _ENDPOINT_LABEL_END = '"}'
 _MIN_PHASE_SECONDS: Final = 3
-"""A baseline or recovery phase that is shorter than this has too little data to be shown."""
+"""The phase before or after the faults is not shown if it is shorter than this, because it has too little data."""
 _MAX_TABLE_RUNS: Final = 200
 
 
@@ -87,7 +87,7 @@ def format_latency(latency_ms: float | None) -> str:
 
 
 def with_nonbreaking_spaces(text: str) -> str:
-    """Return the text with spaces at which a line cannot break."""
+    """Return the text with each space replaced by a nonbreaking space."""
     return text.replace(" ", "\u00a0")
 
 
@@ -108,7 +108,10 @@ def traffic_by_phase(report: TaskReport) -> dict[str, TrafficPhase]:
 
 
 def phase_cells(phase: TrafficPhase) -> tuple[str, str, str, str]:
-    """Return the table cells of a phase: request rate, failures and stalls, median latency, and 95th percentile."""
+    """Return the table cells of a phase: request rate, failures, median latency, and 95th percentile latency.
+
+    The cell for failures also shows `hung_seconds`, the time during which clients waited and none got a response.
+    """
     rate = phase.requests / phase.seconds if phase.seconds else 0.0
     failure_text = format_percentage(phase.failed, phase.requests) if phase.requests else "–"
     if phase.hung_seconds:
@@ -118,9 +121,10 @@ def phase_cells(phase: TrafficPhase) -> tuple[str, str, str, str]:
 
 
 def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
-    """Return the headers and rows of the table of commands and queries, with a column for each phase that had any.
+    """Return the headers and rows of the table of *operations*, the commands and queries that the proxies observed.
 
-    The operations with the most failures under faults come first, followed by the busiest ones.
+    Each phase that had operations gets a column. The rows are sorted by the number of failures during the faults, and
+    then by frequency, both in descending order.
     """
     columns = {
         label: {(operation.proxy, operation.name): operation for operation in report.operations[name]}
@@ -195,9 +199,9 @@ def all_runs(report: TaskReport) -> Iterator[tuple[StepView, RunView]]:
 
 
 def step_label(step: StepView, run: RunView) -> str:
-    """Return the name of a run's step, followed by the number of its iteration unless that is 1.
+    """Return the name of a run's step, followed by the number of the run's iteration if it is not the first.
 
-    In a staged rollout, the iteration is the number of the stage.
+    In a staged rollout, which repeats a step in several stages, the iteration is the number of the stage.
     """
     return step.name if run.iteration == 1 else f"{step.name} (iteration {run.iteration})"
 
@@ -208,7 +212,7 @@ def target_label(name: str) -> str:
 
 
 def active_seconds(run: RunView) -> float:
-    """Return for how long the faults of a run were active."""
+    """Return the number of seconds for which the faults of a run were active."""
     return max(0, run.ended_ms - run.active_ms) / 1000 if run.active_ms and run.ended_ms else 0.0
 
 
@@ -220,8 +224,8 @@ def format_time_to_stop(report: TaskReport) -> str:
     stopped_runs = [
         (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
     ]
-    seconds, step = max(stopped_runs, default=(0.0, ""))
-    return f"{format_duration(seconds)} of {step}" if stopped_runs else ""
+    seconds, step_name = max(stopped_runs, default=(0.0, ""))
+    return f"{format_duration(seconds)} of {step_name}" if stopped_runs else ""
 
 
 def format_effects(run: RunView) -> str:
@@ -266,8 +270,8 @@ def assertion_results(report: TaskReport) -> Sequence[AssertionOutcome]:
 def format_fault(fault: FaultView) -> str:
     """Format a fault with its parameters.
 
-    A parameter that has its default value is omitted, unless that default is a number other than 0 or 1. Such a number,
-    like a latency, says how strong the fault is.
+    A parameter that has its default value is omitted, unless that default is a number other than 0 or 1. Such a number
+    (a latency, for example) indicates the strength of the fault, and is therefore always shown.
     """
     from raftchaos.model.faults.catalog import FAULTS  # Imported late, since few callers need it.
 
@@ -287,7 +291,7 @@ def format_fault(fault: FaultView) -> str:
 
 
 def caused_verdict(report: TaskReport, probe: ReportedProbe) -> bool:
-    """Return whether this probe caused the verdict, rather than another probe or an assertion."""
+    """Return whether the task's verdict was caused by this probe, and not by another probe or by an assertion."""
     if report.task.reason_category in (ReasonCategory.ASSERTION, ReasonCategory.UNDECIDED):
         return False
     return any(probe.name in reason.probes for reason in report.task.reasons)

@@ -1,15 +1,19 @@
-"""Describe the findings of a search for weak spots, for the terminal, all report formats, the console and MCP.
+"""Describe the findings of a search for weak spots, for the terminal, the reports, the web console and the MCP server.
 
-A *search* (called `Exploration` in the model) gives sets of faults to selected requests, and observes which requests
-fail. Its summary has the confirmed weak spots, warnings, and notes on all other sets of faults.
+A *search* injects sets of faults into selected requests, and observes which requests fail. `Exploration` holds its
+settings. The summary of a search contains the confirmed weak spots, warnings, and notes on all other sets of faults.
 
-- A *weak spot* is a minimal set of faults that breaks the service. A set *holds* if the service survives it.
-- A *cell* contains the results of one set. The cell's `touched` count is the number of requests that got the whole set.
+- A *weak spot* is a minimal set of faults that breaks the service. A set is *held* if the service survives it.
+- A *cell* (`FaultSetResult`) contains the results of one set. Its `touched` field counts the requests that got all
+  faults of the set. If the set is undecided, `cell.doubt` gives the reason.
+- A set is *settled* once the search has finished testing it, even if the result is undecided.
 - An *arm* contains the request counts for a weak spot, or for one of its subsets.
 - A *strain* is a side effect of a fault, such as retries or requests that pile up.
 - The *entry* is the proxy in front of the service. It adds a *header* that tells the other proxies which faults a
-  request should get, so services must propagate that header. A proxy's *reach* records whether the header arrives.
-- A proxy that the header cannot reach needs *global* faults (`Candidate.everybody`), which affect all requests.
+  request should get, so services must propagate that header.
+- A proxy's *reach* describes the traffic at that proxy. Its `passing` field says whether the header arrives there.
+- A proxy at which the header cannot arrive needs *global* faults (`Candidate.everybody`), which affect all requests.
+- A *sequential* search uses no header. It applies one set at a time to all requests.
 - A *dry run* (`Exploration.look_only`) only observes the traffic, without any fault.
 """
 
@@ -44,11 +48,14 @@ from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.report.text import format_count, format_duration, format_names
 
 _SHED_CELLS: Final = "cells"
-"""The entry for the cells in `TaskView.shed`, which lists the details that were dropped to save space."""
+"""The name for the cells in `TaskView.shed`, the list of details that were dropped from a task to save space."""
 _MIN_RETRY_FACTOR: Final = 1.5
-"""The growth in the number of requests that indicates retries. A smaller factor is noise."""
+"""A fault is reported as causing retries if it multiplies the number of requests by at least this factor.
+
+A smaller factor is treated as noise.
+"""
 _MAX_STRAIN_NOTES: Final = 3
-"""The number of strains of each kind that get their own note."""
+"""The maximum number of strains of each kind that get their own note."""
 _UNSETTLED_STATES: Final = (FaultSetState.OPEN, FaultSetState.SUSPECTED)
 _HEADER_ARRIVES: Final = (HeaderPropagation.ARRIVES, HeaderPropagation.SOMETIMES)
 _FULL_SET_LABELS: Final = {2: "both", 3: "all three"}
@@ -95,6 +102,7 @@ _STRAIN_TEXTS: Final = {
         "shorten the timeout, or try the fault on all requests: pools and queues may fill",
     ),
 }
+"""For each kind of strain: the headline of its note, a template for the details, and the advice."""
 _UNDECIDED_TEXTS: Final = {
     UndecidedReason.RARE: (
         "too few requests used them",
@@ -131,7 +139,7 @@ def summarize_search(task: TaskView) -> SearchSummary | None:
         _, progress_text = search_progress(task.exploration, task.findings)
         return replace(summary, progress=progress_text)
     if _SHED_CELLS in (task.shed or ()):
-        # Without their cells, all sets would appear to be unsettled.
+        # Omit the notes on the other sets. Without their cells, all sets would appear to be unsettled.
         return replace(summary, others=())
     return summary
 
@@ -141,7 +149,7 @@ def _summarize_findings(exploration: Exploration, findings: Findings) -> SearchS
         return _summarize_dry_run(exploration, findings)
     cells = _searchable_cells(exploration, findings)
     has_results = findings.weak_spots or any(cell.state is FaultSetState.HELD for cell in cells)
-    risk = (
+    risk_statement = (
         f"The chance that any weak spot is false is at most {_percent(ALPHA)}, "
         "and so is the chance that any fault is wrongly reported as held."
     )
@@ -150,7 +158,7 @@ def _summarize_findings(exploration: Exploration, findings: Findings) -> SearchS
         weak_spots=describe_weak_spots(exploration, findings),
         warnings=(*_strain_notes(exploration, findings), *_unsearched_notes(exploration, findings)),
         others=tuple(_cell_notes(exploration, cells)),
-        risk=risk if has_results and not exploration.is_sequential else "",
+        risk=risk_statement if has_results and not exploration.is_sequential else "",
     )
 
 
@@ -243,16 +251,18 @@ def _outlook(exploration: Exploration, findings: Findings) -> Iterator[tuple[str
     if not (header_proxies or global_proxies):
         yield "the search", "would find nothing, as no fault can reach a request"
         return
-    requests_by_proxies: dict[frozenset[str], int] = {
+    request_count_by_proxy_set: dict[frozenset[str], int] = {
         frozenset(exploration.candidates[index].proxy for index in cell.faults): cell.touched for cell in findings.cells
     }
     for index, proxy in enumerate(header_proxies):
         partners = (
-            other for other in header_proxies[index + 1 :] if requests_by_proxies.get(frozenset((proxy, other)))
+            other for other in header_proxies[index + 1 :] if request_count_by_proxy_set.get(frozenset((proxy, other)))
         )
         yield f"one request uses {proxy} together with", ", ".join(partners)
     separate_pairs = [
-        " + ".join(pair) for pair in combinations(header_proxies, 2) if requests_by_proxies.get(frozenset(pair)) == 0
+        " + ".join(pair)
+        for pair in combinations(header_proxies, 2)
+        if request_count_by_proxy_set.get(frozenset(pair)) == 0
     ]
     yield "not used together while nothing fails", format_names(separate_pairs)
     remaining_seconds = findings.remaining_seconds
@@ -289,9 +299,10 @@ def _effect(spot: WeakSpot) -> str:
 
 
 def _ordered_arms(spot: WeakSpot) -> list[ArmResult]:
-    """Return the arm of the full set, followed by the others in the order of the faults in the set's name.
+    """Return the arm of the full set, followed by the arms of its subsets.
 
-    For a pair, each other arm has one fault alone. For three faults, each other arm omits one.
+    For a pair, each subset is labeled with its only fault. For three faults, each subset is labeled with the fault that
+    it omits. The subsets are sorted so that these labels follow the order of `spot.faults`.
     """
     return [*spot.arms[:1], *sorted(spot.arms[1:], key=lambda arm: arm.faults, reverse=len(spot.faults) > 2)]
 
@@ -313,13 +324,18 @@ def _format_arm(exploration: Exploration, spot: WeakSpot, arm: ArmResult) -> str
 
 
 def _strain_notes(exploration: Exploration, findings: Findings) -> Iterator[SearchNote]:
-    """Yield notes for the worst strains of each kind only, because nearly every slow dependency causes some."""
-    retries = {
+    """Yield a note for each of the worst strains of each kind, and one combined note for the rest of that kind.
+
+    The number of notes is limited because nearly every slow dependency causes some strain.
+    """
+    # A retry factor is the ratio of requests to the proxy with and without the fault. `open_factor` is the growth in
+    # concurrent requests that would result if all requests had the fault.
+    retry_factors = {
         strain.fault: strain.calls_with / strain.calls_without for strain in findings.strains if strain.calls_without
     }
-    retries = {index: factor for index, factor in retries.items() if factor >= _MIN_RETRY_FACTOR}
-    waits = {strain.fault: strain.open_factor for strain in findings.strains if strain.may_exhaust_pools}
-    for kind, factors in ((NoteKind.RETRIES, retries), (NoteKind.WAITS, waits)):
+    retry_factors = {index: factor for index, factor in retry_factors.items() if factor >= _MIN_RETRY_FACTOR}
+    concurrency_factors = {strain.fault: strain.open_factor for strain in findings.strains if strain.may_exhaust_pools}
+    for kind, factors in ((NoteKind.RETRIES, retry_factors), (NoteKind.WAITS, concurrency_factors)):
         headline, template, advice = _STRAIN_TEXTS[kind]
         by_severity = sorted(factors, key=lambda index: -factors[index])
         for index in by_severity[:_MAX_STRAIN_NOTES]:
@@ -362,7 +378,11 @@ def _unsearched_notes(exploration: Exploration, findings: Findings) -> Iterator[
 
 
 def _searchable_cells(exploration: Exploration, findings: Findings) -> list[FaultSetResult]:
-    """Return the cells that the search has to decide. Unsearched proxies are left out and get a warning instead."""
+    """Return the cells of the sets that the search has to settle.
+
+    A set is omitted if one of its faults is at a proxy that could not be searched. `_unsearched_notes` warns about
+    those proxies.
+    """
     unsearched_proxies = {
         reach.proxy
         for reach in findings.reach
@@ -392,7 +412,8 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
         yield SearchNote(NoteKind.HELD, "held", text)
     for cause, (explanation, advice) in _UNDECIDED_TEXTS.items():
         if undecided := [cell for cell in cells if cell.state is FaultSetState.UNDECIDED and cell.doubt is cause]:
-            # Single faults come first. Every pair with such a fault is undecided too, and would otherwise hide it.
+            # List single faults first. Every pair that contains an undecided fault is undecided too, and these pairs
+            # would otherwise push the single fault out of the shortened list.
             undecided.sort(key=lambda cell: (len(cell.faults), -cell.failed, cell.touched))
             examples = [
                 f"{format_fault_set(exploration, cell.faults)} ({_format_cell_counts(cell)})" for cell in undecided
@@ -408,16 +429,18 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
         yield SearchNote(NoteKind.OPEN, "not settled", f"{_count_sets(unsettled)}: {format_sets(unsettled)}")
     unreached = [cell for cell in cells if cell.state is FaultSetState.NEVER_TOGETHER]
     unreached_singles = [cell for cell in unreached if len(cell.faults) == 1]
-    # A fault that no request reaches alone belongs to a fallback, which requests use once another proxy fails.
-    fallbacks = {cell.faults[0] for cell in unreached_singles}
-    fallback_pairs = [cell for cell in unreached if len(cell.faults) > 1 and not fallbacks.isdisjoint(cell.faults)]
+    # If a single fault reaches no request, its proxy is a fallback, which is used only when another proxy fails.
+    fallback_faults = {cell.faults[0] for cell in unreached_singles}
+    fallback_pairs = [
+        cell for cell in unreached if len(cell.faults) > 1 and not fallback_faults.isdisjoint(cell.faults)
+    ]
     if unreached_singles:
         text = format_sets(unreached_singles)
         if fallback_pairs:
             pronoun = "them" if len(unreached_singles) > 1 else "it"
             text += f"; also {_count_sets(fallback_pairs)} with {pronoun}"
         yield SearchNote(NoteKind.NEVER_TOGETHER, "not reached without another fault", text)
-    if pairs := [cell for cell in unreached if fallbacks.isdisjoint(cell.faults)]:
+    if pairs := [cell for cell in unreached if fallback_faults.isdisjoint(cell.faults)]:
         yield SearchNote(
             NoteKind.NEVER_TOGETHER, "never used by one request", f"{_count_sets(pairs)}: {format_sets(pairs)}"
         )

@@ -1,7 +1,7 @@
 """The built-in scenarios: ready-made experiments that users can run or adapt.
 
-Each scenario is a commented YAML file in this directory, and is named after that file. Its `description` is the
-question that the experiment answers.
+Each scenario is a commented YAML file in this directory. The scenario's name is the file name without `.yaml`, and its
+`description` field is the question that the experiment answers.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Supervision of a helper process with which the main process communicates over a socket pair.
 
-The supervisors of the analyst (the process that records and analyzes metrics) and of the probe process (which checks
-the services under test) derive from `ChildProcess`.
+`ChildProcess` is the base class of the supervisors. Its subclasses supervise the analyst process, which records and
+analyzes metrics, and the probe process, which checks the services under test.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from raftchaos.records.wire import FrameError
 from raftchaos.subprocesses import spawn
 
 _MIN_RESTART_DELAY_SECONDS: Final = 0.5  # The delay before restarting a process that had been working.
-_MAX_RESTART_DELAY_SECONDS: Final = 30.0  # The delay grows to this while processes fail before sending anything.
+# The delay grows up to this limit if each new process fails before it has sent anything.
+_MAX_RESTART_DELAY_SECONDS: Final = 30.0
 
 log = logging.getLogger(__name__)
 
@@ -28,9 +29,11 @@ log = logging.getLogger(__name__)
 class ChildProcess(ABC):
     """The supervisor of one helper process.
 
-    Sending never blocks: messages wait in a bounded queue, and the oldest is dropped and counted when it is full. If
-    the process exits, sends an invalid frame, or is silent for too long because it is frozen or hung, it is killed and
-    restarted with exponential backoff.
+    Sending never blocks, because messages wait in a bounded queue. When the queue is full, the oldest message is
+    dropped and `dropped` is incremented.
+
+    The process is restarted with exponential backoff if it exits, sends an invalid frame, or is silent for too long. A
+    process that is still running is killed first. Silence indicates that the process is frozen or hung.
     """
 
     def __init__(self, name: str, command: Sequence[str], *, max_queued: int, environment: Mapping[str, str]) -> None:
@@ -47,7 +50,8 @@ class ChildProcess(ABC):
         self._environment = environment
         self._queue: deque[bytes] = deque()
         self._has_messages = asyncio.Event()
-        self._should_run = asyncio.Event()  # The process starts when this is set, and stops when it is cleared.
+        # Subclasses set this to start the process, and clear it to stop it.
+        self._should_run = asyncio.Event()
         self._has_responded = False
         self._silent_seconds = 0
         self.pid: int | None = None
@@ -57,7 +61,7 @@ class ChildProcess(ABC):
         self.restarts = 0
 
     async def run(self) -> None:
-        """Keep the process running whenever it is needed, until cancelled."""
+        """Keep the process running whenever `_should_run` is set, until this coroutine is cancelled."""
         backoff = Backoff(_MIN_RESTART_DELAY_SECONDS, _MAX_RESTART_DELAY_SECONDS)
         while True:
             await self._should_run.wait()
@@ -84,7 +88,7 @@ class ChildProcess(ABC):
 
     @abstractmethod
     def _create_receiver(self) -> Callable[[bytes], None]:
-        """Return the function that consumes the output of a new process. That function raises FrameError."""
+        """Return a callback that consumes the bytes from a new process, and raises FrameError if they are invalid."""
 
     @abstractmethod
     def _on_process_lost(self, reason: str) -> None:
@@ -112,7 +116,7 @@ class ChildProcess(ABC):
         self._has_messages.set()
 
     async def _run_process(self) -> str:
-        """Run one process until it ends, and return the reason. Cancellation stops the process."""
+        """Run one process until it ends, and return the reason why it ended. Cancellation stops the process."""
         parent_end, child_end = socket.socketpair()
         with contextlib.ExitStack() as stack:
             stack.callback(child_end.close)
@@ -137,7 +141,7 @@ class ChildProcess(ABC):
                 await _wait_or_kill(process, exit_timeout)
 
     async def _communicate(self, sock: socket.socket) -> str:
-        """Run the reader, the writer and the silence check until one of them ends, and return the reason."""
+        """Run the reader, the writer and the silence check until one of them ends, and return why it ended."""
         loop = asyncio.get_running_loop()
         tasks = [
             loop.create_task(coroutine)
@@ -157,10 +161,10 @@ class ChildProcess(ABC):
         )
 
     async def _watch_silence(self) -> str:
-        """Return the reason to stop once the process has been silent for too long or is no longer needed.
+        """Wait until the process has been silent for too long or is no longer needed, and return which was the case.
 
-        This counts ticks of the event loop rather than elapsed time, so that a stall of the main process is not
-        mistaken for silence of the child.
+        This counts one-second sleeps instead of measuring elapsed time, so that a stall of the main process is not
+        mistaken for silence of the helper process.
         """
         self._silent_seconds = 0
         while self._silent_seconds < self._silence_timeout():

@@ -45,7 +45,8 @@ _MS_PRIVATE_RECURSIVE: Final = 0x4_0000 | 0x4000  # MS_PRIVATE | MS_REC
 
 _JKS_MAGIC: Final = bytes.fromhex("feedfeed00000002")  # The start of a Java KeyStore (JKS), version 2.
 _JKS_HEADER_BYTES: Final = len(_JKS_MAGIC) + 4  # The magic is followed by the number of entries.
-# All Java trust stores have this default password.
+# A JKS file ends with the SHA-1 digest of its password, a fixed phrase and its content. "changeit" is the default
+# password of all Java trust stores.
 _JKS_SALT: Final = "changeit".encode("utf-16-be") + b"Mighty Aphrodite"
 _JKS_TRUSTED_CERTIFICATE_TAG: Final = 2
 
@@ -53,15 +54,15 @@ _JKS_TRUSTED_CERTIFICATE_TAG: Final = 2
 def exec_with_overrides(
     command: Sequence[str], hosts: Mapping[str, str], trusted: Sequence[str], extra_stores: Iterable[Path]
 ) -> NoReturn:
-    """Replace this process with a command that sees the overrides.
+    """Replace this process with a command that sees the overridden host addresses and the additional certificates.
 
     Args:
         hosts: The address to which each overridden host name resolves.
         trusted: Additional certificates (PEM) for the command to trust.
-        extra_stores: CA files that the command uses besides the usual ones.
+        extra_stores: CA files that the command reads in addition to the system's. They also get the certificates.
 
     Raises:
-        HostEnvironmentError: The overrides cannot be applied here, so the command would reach the real hosts.
+        HostEnvironmentError: The overrides cannot be applied, so the command would reach the real hosts.
         UsageError: A CA file cannot be read, or the command cannot be started.
     """
     bundles = system_ca_bundles()
@@ -83,7 +84,7 @@ def exec_with_overrides(
     for host, address in hosts.items():
         _check_resolution(host, address)
     no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
-    # Python ignores these signals, and the command would inherit that.
+    # Python ignores these signals. Restore their default actions, or the command would ignore them too.
     for signal_number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(signal_number, signal.SIG_DFL)
     try:
@@ -135,7 +136,7 @@ def _override_hosts(text: str, hosts: Mapping[str, str]) -> Iterator[str]:
 
 
 def _find_java_keystores() -> set[Path]:
-    """Return the trust stores of all Java installations that a command could find."""
+    """Return the trust stores of the Java installations on `PATH` and in `JAVA_HOME`."""
     homes = {Path(directory, "java").resolve().parent.parent for directory in os.get_exec_path()}
     if java_home := os.environ.get("JAVA_HOME"):
         homes.add(Path(java_home))
@@ -144,9 +145,10 @@ def _find_java_keystores() -> set[Path]:
 
 
 def _extend_java_keystore(store: bytes, system_pem: bytes, extra_pem: bytes) -> bytes:
-    """Return a Java KeyStore with the certificates of `extra_pem` added.
+    """Return the Java KeyStore `store` with the certificates of `extra_pem` added.
 
-    If `store` is not in the JKS format, the certificates of `system_pem` replace its entries.
+    If `store` is not in the JKS format, it is ignored, and the result has the certificates of `system_pem` and
+    `extra_pem`.
     """
     count = 0
     entries = b""
@@ -178,7 +180,7 @@ def _bind_mount_copies(copies: Mapping[Path, bytes]) -> None:
 
     target = Path("/")
     try:
-        # A bind mount keeps its file alive after the directory is removed.
+        # The copies remain accessible through their bind mounts after this directory is removed.
         with tempfile.TemporaryDirectory(prefix="raftchaos-") as folder:
             try:
                 call_libc("unshare", _CLONE_NEWNS)
@@ -191,7 +193,8 @@ def _bind_mount_copies(copies: Mapping[Path, bytes]) -> None:
             for index, (target, content) in enumerate(copies.items()):
                 copy = Path(folder, str(index))
                 copy.write_bytes(content)
-                copy.chmod(0o644)  # A command that root starts may switch to another user.
+                # The copy must stay readable if the command switches from root to another user.
+                copy.chmod(0o644)
                 call_libc("mount", os.fsencode(copy), os.fsencode(target), None, _MS_BIND, None)
     except OSError as error:
         raise HostEnvironmentError(

@@ -1,7 +1,8 @@
 """Peers that run as child processes on this machine, for the demo and the Python quick start.
 
-A *peer* is the raftchaos daemon. Its helper processes run in their own sessions and outlive the peer if it is killed.
-Each of them inherits a *mark*, a unique value in its environment, by which it can be found and stopped.
+A *peer* is the raftchaos daemon. Its helper processes run in their own sessions, and keep running if the peer is
+killed. Each peer is therefore started with a *mark*, a unique value in an environment variable. The helpers inherit the
+mark, so they can be found and stopped.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ MARK_VARIABLE = "RAFTCHAOS_LAUNCHED"
 
 READY_TIMEOUT = 30.0
 STOP_TIMEOUT = 10.0
-HELPER_GRACE_SECONDS = 10.0  # Helpers get this long to exit after their peer, which allows for a busy machine.
+HELPER_GRACE_SECONDS = 10.0  # The time for helpers to exit after their peer, even on a busy machine.
 _POLL_INTERVAL_SECONDS = 0.02
 _MAX_STARTUP_SECONDS = 5.0  # A process younger than this may still be in execve(2).
 _EXECVE_TIMEOUT_SECONDS = 1.0
@@ -56,13 +57,16 @@ def free_port() -> int:
 
 
 def new_mark(family: str = "") -> str:
-    """Return a new mark. Marks with the same optional `family` prefix can be found together by `find_marked`."""
+    """Return a new mark.
+
+    `family` is an optional prefix that groups marks: `find_marked(family)` finds the processes of the whole group.
+    """
     suffix = secrets.token_hex(8)
     return f"{family}.{suffix}" if family else suffix
 
 
 def find_marked(mark: str) -> list[psutil.Process]:
-    """Return the running processes that carry this mark, or a mark of the family with this name."""
+    """Return the running processes whose mark equals `mark`, or was created by `new_mark(family=mark)`."""
     processes = []
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error, OSError):
@@ -75,9 +79,10 @@ def find_marked(mark: str) -> list[psutil.Process]:
 
 
 def _read_environment(process: psutil.Process) -> dict[str, str]:
-    """Return the environment of a process. Raises psutil.Error.
+    """Return the environment of a process, or raise psutil.Error.
 
-    A starting process has no environment during execve(2), which can be slow on a busy machine, so this waits briefly.
+    The environment of a starting process appears empty during execve(2), which can be slow on a busy machine. This
+    function therefore retries briefly if the environment of a young process is empty.
     """
     deadline = time.monotonic() + _EXECVE_TIMEOUT_SECONDS
     while not (environment := process.environ()) and time.monotonic() < deadline:
@@ -105,7 +110,7 @@ async def terminate_marked(mark: str, *, grace: float = HELPER_GRACE_SECONDS) ->
         _send_signal(lingering, signal_number)
     survivors = await _wait_for_exit(lingering, grace)
     _send_signal(survivors, signal.SIGKILL)
-    # SIGKILL needs no grace period, but it takes time to have an effect.
+    # Killed processes take a moment to disappear. Use a fixed timeout here, because `grace` may be too short.
     await _wait_for_exit(survivors, HELPER_GRACE_SECONDS)
     return [process.pid for process in lingering]
 
@@ -134,7 +139,10 @@ def _is_running(process: psutil.Process) -> bool:
 
 
 class LoggedProcess:
-    """A Python child process with a log file. It has its own session, so Ctrl-C reaches only the parent."""
+    """A Python child process with a log file.
+
+    The child has its own session, so it does not receive the SIGINT that Ctrl-C sends to the parent.
+    """
 
     def __init__(self, name: str, arguments: Sequence[str], log: Path, *, family: str = "") -> None:
         self.name = name
@@ -156,7 +164,9 @@ class LoggedProcess:
         return self._process is not None and self._process.returncode is None
 
     async def start(self, *, stdout: int | None = None) -> asyncio.subprocess.Process:
-        """Start the process. Its output goes to the log, unless `stdout` redirects its standard output.
+        """Start the process.
+
+        Its standard error goes to the log. So does its standard output, unless `stdout` is given.
 
         Raises:
             HostEnvironmentError: The log cannot be written.
@@ -247,7 +257,11 @@ class PeerProcess(LoggedProcess):
         super().__init__(name, arguments, directory / f"{name}.log", family=family)
 
     async def wait_ready(self, *, timeout: float = READY_TIMEOUT) -> None:
-        """Wait until the peer has joined its cluster, is up to date and knows a leader. Raises HostEnvironmentError."""
+        """Wait until the peer has joined its cluster, has caught up with the replicated log, and knows the leader.
+
+        Raises:
+            HostEnvironmentError: The peer exited, or was not ready within `timeout` seconds.
+        """
         await self.wait_until_responding(self.listen, "/readyz", timeout=timeout)
 
     async def stop(self, *, timeout: float = STOP_TIMEOUT, grace: float = HELPER_GRACE_SECONDS) -> list[int]:

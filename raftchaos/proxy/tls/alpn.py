@@ -1,7 +1,7 @@
 """Negotiation of the HTTP version with an upstream server over TLS, by ALPN (RFC 7301).
 
-The proxy offers the version that its client speaks. If the server declines HTTP/1.1 and selects HTTP/2, the connection
-goes through an `Http2Bridge`.
+The proxy offers the server the HTTP version that the client speaks. If the client speaks HTTP/1.1 but the server
+accepts only HTTP/2, an `Http2Bridge` translates between the two versions.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Final, cast
 from raftchaos.identity.tls_upstream import UpstreamTls
 
 TlsConnector = Callable[[Callable[[], asyncio.Protocol], ssl.SSLContext], Awaitable[None]]
+"""A function that opens a TLS connection to the server, given an asyncio protocol factory and an SSL context."""
 
 _HTTP1: Final = "http/1.1"
 
@@ -21,13 +22,14 @@ _HTTP1: Final = "http/1.1"
 async def connect_with_alpn(
     connect: TlsConnector, tls: UpstreamTls, protocol: str, make_endpoint: Callable[[], asyncio.Protocol]
 ) -> None:
-    """Open a TLS connection to the upstream server for a client that speaks `protocol`.
+    """Open a TLS connection to the upstream server for a client whose HTTP version has the ALPN name `protocol`.
 
-    If both versions were offered, a server that supports both would select HTTP/2. For an HTTP/1.1 client, HTTP/2 is
-    therefore offered only after the server has declined HTTP/1.1.
+    For an HTTP/1.1 client, the first attempt offers only HTTP/1.1, because a server that supports both versions would
+    prefer HTTP/2. If the server declines, a second attempt offers both versions. `tls.declined_http1` records the
+    refusal, so that later connections skip the first attempt.
 
-    `make_endpoint` creates the *endpoint*, the asyncio protocol that receives the connection. Errors of `connect` and
-    `UpstreamTls.context` propagate.
+    `make_endpoint` creates the *endpoint*, the asyncio protocol that receives the connection. Errors from `connect`
+    and `UpstreamTls.context` propagate, except for the server's refusal of the first attempt.
     """
     if protocol != _HTTP1:
         await connect(make_endpoint, tls.context(protocol))
@@ -46,9 +48,10 @@ async def connect_with_alpn(
 
 
 class _AlpnDispatcher(asyncio.Protocol):
-    """A temporary asyncio protocol that hands the connection to the endpoint, through a bridge if ALPN chose h2.
+    """A temporary asyncio protocol that hands the connection to the endpoint once the TLS handshake is complete.
 
-    With `require_alpn`, it aborts the connection if the server selected no protocol.
+    If the server selected HTTP/2, an `Http2Bridge` is placed in between. If the server selected no HTTP version and
+    `require_alpn` is true, the connection is aborted and `is_accepted` stays false.
     """
 
     def __init__(self, make_endpoint: Callable[[], asyncio.Protocol], *, require_alpn: bool) -> None:
@@ -57,13 +60,13 @@ class _AlpnDispatcher(asyncio.Protocol):
         self.is_accepted = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        selected_protocol = transport.get_extra_info("ssl_object").selected_alpn_protocol()
-        if selected_protocol is None and self._require_alpn:
+        selected_version = transport.get_extra_info("ssl_object").selected_alpn_protocol()
+        if selected_version is None and self._require_alpn:
             cast(asyncio.Transport, transport).abort()
             return
         self.is_accepted = True
         protocol = self._make_endpoint()
-        if selected_protocol == "h2":
+        if selected_version == "h2":
             # The bridge is imported lazily, because few servers need it.
             from raftchaos.proxy.protocols.http2.bridge import Http2Bridge
 

@@ -10,12 +10,16 @@ from typing import Final, TypeVar
 from raftchaos import limits
 
 TlsClientKey = tuple[str, int]
-"""A client's IP address and `ClientHello.fingerprint`, which is all that is known before the certificate is sent."""
+"""The identity of a client: its IP address and its `ClientHello.fingerprint` (a hash of its TLS settings).
+
+The proxy must choose between decryption and passthrough based on this information alone.
+"""
 
 _TOLERATED_REJECTIONS: Final = 2
 """The number of consecutive rejections that are ignored for a client that has accepted the certificate before.
 
-Such rejections may come from another program that uses the same TLS library.
+Programs on one host that use the same TLS library can have the same key, so such rejections may come from a different
+program.
 """
 
 T = TypeVar("T")
@@ -24,8 +28,8 @@ T = TypeVar("T")
 class PinningDetector:
     """Remembers which clients accepted the certificate and which rejected it.
 
-    It remembers up to `limits.MAX_TLS_CLIENT_KINDS` clients of each group. All times are seconds on the same clock,
-    which the caller chooses.
+    It remembers up to `limits.MAX_TLS_CLIENT_KINDS` accepting clients, and the same number of rejecting clients. Each
+    `now` argument is a time in seconds. The caller may use any clock, but must always use the same one.
     """
 
     def __init__(self) -> None:
@@ -37,7 +41,7 @@ class PinningDetector:
         _store_bounded(self._remaining_tolerance, client, _TOLERATED_REJECTIONS)
 
     def record_rejection(self, client: TlsClientKey, now: float) -> bool:
-        """Record that the client rejected the certificate, and return whether it is passed through from now on."""
+        """Record that the client rejected the certificate, and return whether it now gets TLS passthrough."""
         if tolerance := self._remaining_tolerance.get(client):
             self._remaining_tolerance[client] = tolerance - 1
         else:
@@ -47,8 +51,8 @@ class PinningDetector:
     def should_pass_through(self, client: TlsClientKey, now: float, fault_active: bool) -> bool:
         """Return whether the client's connection should be relayed without decryption.
 
-        The passthrough period does not expire while a fault is active. Otherwise the client would reject the
-        certificate again, and that failure would be attributed to the fault.
+        The passthrough period does not expire while an injected fault is active. If it did, the client would reject the
+        certificate again, and the failed connection would be attributed to the fault.
         """
         if not fault_active and now >= self._passthrough_until.get(client, now):
             self._passthrough_until.pop(client, None)

@@ -1,10 +1,10 @@
 """Reads the TLS ClientHello, and relays the connections that must not be decrypted.
 
 The ClientHello is the first message of a handshake and is not encrypted (RFC 8446, 4.1.2, and RFC 6066, 3). It provides
-the server name (SNI) and a fingerprint of the client, from which the proxy decides whether to terminate TLS.
+the server name (SNI) and a fingerprint of the client. The proxy uses both to decide whether to terminate TLS.
 
-`PassthroughRelay` forwards the connections whose TLS is not terminated, such as a pod's calls to other hosts and the
-connections of clients that reject the proxy's certificate.
+`PassthroughRelay` forwards the connections whose TLS is not terminated. Examples are connections from a Kubernetes pod
+to hosts that the proxy does not serve, and connections from clients that reject the proxy's certificate.
 """
 
 from __future__ import annotations
@@ -36,10 +36,10 @@ _POSTGRESQL_SSL_REQUEST: Final = bytes.fromhex("0000000804d2162f")
 _EXTENSION_SERVER_NAME = 0
 _EXTENSION_ALPN = 16
 _UNSTABLE_IDS: Final = frozenset({21, 35, 41, 42, *range(0x0A0A, 0x10000, 0x1010)})
-"""The IDs that vary between the connections of one program, and are left out of its fingerprint.
+"""The extension and cipher suite IDs that vary between the connections of one program.
 
-These are the extensions for padding and session resumption, and the GREASE values (RFC 8701), which also appear among
-the cipher suites.
+They are left out of the fingerprint. They comprise the extensions for padding (21) and session resumption (35, 41, 42),
+and the GREASE values (RFC 8701), which clients insert at random among both extensions and cipher suites.
 """
 
 _CLIENT_HELLO_TIMEOUT_SECONDS: Final = 1.0  # After this time, the client is assumed to send no server name.
@@ -105,7 +105,7 @@ def _parse_hello_body(body: bytes) -> ClientHello:
         end = offset + _EXTENSION_HEADER_BYTES + _read_uint16(body, offset + 2)
         extensions.setdefault(_read_uint16(body, offset), body[offset + _EXTENSION_HEADER_BYTES : end])
         offset = end
-    # The name follows the length of the list (2 bytes), and the type (1) and length (2) of its only entry.
+    # The host name starts at byte 5, after the list's length (2 bytes), the name's type (1) and the name's length (2).
     name_list = extensions.get(_EXTENSION_SERVER_NAME, b"")
     host = name_list[5 : 5 + _read_uint16(name_list, 3)].decode("latin-1").lower()
     cipher_ids = frozenset(_read_uint16(ciphers, index) for index in range(0, len(ciphers), 2)) - _UNSTABLE_IDS
@@ -118,26 +118,29 @@ def _read_uint16(data: bytes, offset: int) -> int:
 
 
 async def peek_client_hello(client: socket.socket) -> ClientHello:
-    """Return the client's ClientHello without consuming any data. The result is empty if it sends none."""
+    """Return the client's ClientHello without consuming any data, or an empty `ClientHello` if none arrives."""
     with contextlib.suppress(OSError, TimeoutError):
         async with asyncio.timeout(_CLIENT_HELLO_TIMEOUT_SECONDS):
             await wait_readable(client)
             while data := client.recv(_READ_BYTES, socket.MSG_PEEK):
                 if (hello := parse_client_hello(data)) is not None:
                     return hello
-                # Peeking leaves the socket readable, so waiting for it would not detect more data.
+                # Poll, because peeked data keeps the socket readable and `wait_readable` would return immediately.
                 await asyncio.sleep(_PEEK_INTERVAL_SECONDS)
     return ClientHello()
 
 
 class PassthroughRelay:
-    """Relays connections without inspecting them. A relayed connection outlives the proxy that accepted it."""
+    """Relays connections without inspecting them.
+
+    A relayed connection stays open even if the proxy that accepted it is removed.
+    """
 
     def __init__(self) -> None:
         self._relays: set[asyncio.Task[None]] = set()
 
     def relay(self, client: socket.socket, connect_upstream: UpstreamConnector) -> asyncio.Task[None] | None:
-        """Take ownership of the socket, and return the task that relays it.
+        """Take ownership of the client's socket, and return the task that copies data between it and the server.
 
         If the connection limit has been reached, close the socket and return None.
         """
@@ -174,6 +177,6 @@ async def _copy(source: socket.socket, sink: socket.socket) -> None:
     sink.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     while data := await loop.sock_recv(source, _READ_BYTES):
         await loop.sock_sendall(sink, data)
-        # Neither call yields while its socket is ready, which would starve other tasks.
+        # The two calls above do not yield while their sockets are ready. Yield here, so that other tasks can run.
         await asyncio.sleep(0)
     sink.shutdown(socket.SHUT_WR)

@@ -1,9 +1,10 @@
 """Termination or refusal of TLS that is negotiated inside PostgreSQL's or MySQL's protocol, as with STARTTLS.
 
-This layer sits directly on the client's socket. The rest of the proxy and the server see a connection on which TLS was
-never requested. See "SSL Session Encryption" in PostgreSQL's protocol documentation, and "Connection Phase" in MySQL's.
+This layer is the first to receive the data from the client's socket. To the server and to the rest of the proxy, the
+connection looks as if the client had never requested TLS. See "SSL Session Encryption" in PostgreSQL's protocol
+documentation, and "Connection Phase" in MySQL's.
 
-The client's *endpoint* is the asyncio protocol that would otherwise own the socket.
+The client's *endpoint* is the asyncio protocol that would own the socket without this layer.
 """
 
 from __future__ import annotations
@@ -26,9 +27,9 @@ _MYSQL_CLIENT_SSL: Final = 0x08
 _MYSQL_HANDSHAKE_MARKER: Final = b"\0\0\x0a"
 """Bytes 2 to 4 of the initial handshake: the high byte of its length, sequence ID 0 and protocol version 10."""
 _MYSQL_SERVER_FLAG_OFFSET: Final = 15
-"""The distance from the NUL that ends the server's version to the byte with CLIENT_SSL.
+"""The distance in the initial handshake from the NUL that ends the server's version string to the byte with CLIENT_SSL.
 
-In between are the connection ID, eight bytes of salt, a filler and the first byte of the capability flags.
+The bytes in between hold the connection ID, eight bytes of salt, a filler and the first byte of the capability flags.
 """
 _MYSQL_HEADER_BYTES: Final = 4
 _MYSQL_SEQUENCE_ID_INDEX: Final = 3
@@ -56,7 +57,8 @@ class StartTlsSession:
         self._requests_seen: set[bytes] = set()
         self._client_buffer = b""
         self._server_buffer = b""
-        # Each handler consumes its buffer and returns the bytes to forward. None means that data passes unchanged.
+        # Each handler consumes its buffer and returns the bytes to forward. Without a handler, data is unchanged.
+        # The first message reveals the protocol: in PostgreSQL the client sends it, and in MySQL the server does.
         self._client_handler: Callable[[], bytes] | None = self._handle_postgresql_request
         self._server_handler: Callable[[], bytes] | None = self._handle_mysql_handshake
 
@@ -129,7 +131,7 @@ class StartTlsSession:
     # ---- PostgreSQL: the client requests encryption, and the server responds with S or N.
 
     def _handle_postgresql_request(self) -> bytes:
-        """Respond to SSLRequest and GSSENCRequest, and let any other first message through."""
+        """Respond to SSLRequest and GSSENCRequest, and forward any other first message unchanged."""
         for _ in range(2):  # A client requests each of the two kinds of encryption at most once.
             request = self._client_buffer[:_POSTGRESQL_REQUEST_BYTES]
             if request not in (_POSTGRESQL_SSL_REQUEST, _POSTGRESQL_GSSENC_REQUEST) or request in self._requests_seen:
@@ -144,14 +146,17 @@ class StartTlsSession:
             self._outgoing.write(b"N")
             if request == _POSTGRESQL_SSL_REQUEST:
                 self._add_protocol_note("postgresql", "tls_refused")
-        # The two requests differ only in their last byte.
+        # Wait for more data if the buffer could be the start of either request. They differ only in their last byte.
         may_become_request = _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer)
         return b"" if may_become_request else self._pass_through()
 
     # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest, which the server never sees.
 
     def _handle_mysql_handshake(self) -> bytes:
-        """Set or clear CLIENT_SSL in the server's initial handshake, and let any other first message through."""
+        """Rewrite the server's initial handshake to offer TLS (CLIENT_SSL) only if the proxy can terminate it.
+
+        Any other first message is forwarded unchanged.
+        """
         data = self._server_buffer
         is_handshake = _MYSQL_HANDSHAKE_MARKER.startswith(data[2:5])
         if is_handshake and len(data) < max(5, _MYSQL_HEADER_BYTES + int.from_bytes(data[:2], "little")):
@@ -170,7 +175,7 @@ class StartTlsSession:
         return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
 
     def _handle_mysql_ssl_request(self) -> bytes:
-        """Start TLS if the client's first packet is an SSLRequest, and let it through otherwise."""
+        """Start TLS if the client's first packet is an SSLRequest, and forward any other packet unchanged."""
         data = self._client_buffer
         size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
         if len(data) < max(_MYSQL_CLIENT_FLAG_INDEX + 1, size):
@@ -183,7 +188,10 @@ class StartTlsSession:
         return self._start_tls("mysql", self._context)
 
     def _renumber_client_packets(self) -> bytes:
-        """Decrement the sequence IDs of the client's login packets, since the server never saw the SSLRequest."""
+        """Decrement the sequence IDs of the client's login packets, since the server never saw the SSLRequest.
+
+        Also clear CLIENT_SSL in the HandshakeResponse, because the connection to the server does not use TLS.
+        """
         output = b""
         while (packet := _first_mysql_packet(self._client_buffer)) is not None:
             self._client_buffer = self._client_buffer[len(packet) :]
@@ -283,7 +291,11 @@ class _PlaintextTransport:
         return False
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """Report the extra key `rewritten`, which tells the proxy not to use the socket directly."""
+        """Return information about the transport.
+
+        The additional key `rewritten` is always true. It tells the proxy that this layer changes the socket's bytes, so
+        the proxy must not use the socket directly.
+        """
         return True if name == "rewritten" else self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:
