@@ -15,9 +15,9 @@ from msgspec import Struct, field, to_builtins
 
 from raftchaos import limits
 from raftchaos.errors import InvalidDocument
-from raftchaos.hints import DidYouMean, ValidChoices
+from raftchaos.hints import DidYouMean, RunCommand, ValidChoices
 from raftchaos.model.schema.error_text import format_expectation, format_problem
-from raftchaos.model.schema.violations import ChoiceViolation, MissingField, Violation
+from raftchaos.model.schema.violations import ChoiceViolation, MissingField, UnsupportedFormat, Violation
 
 Path = tuple[str | int, ...]
 """The field names and list indexes that lead from the root of a document to a value."""
@@ -168,8 +168,11 @@ def invalid_document_error(problems: Sequence[Problem]) -> InvalidDocument:
         lines.append(f"  … and {len(sorted_problems) - len(lines)} more")
     heading = f"{len(sorted_problems)} problems in {', '.join(files)}"
     message = str(sorted_problems[0]) if len(sorted_problems) == 1 else "\n".join([heading, *lines])
+    # Without a hint of its own, the error advises correcting the file, which cannot help if it is for another tool.
+    is_for_another_tool = all(isinstance(problem.violation, UnsupportedFormat) for problem in problems)
     return InvalidDocument(
         message,
+        hint=RunCommand("to write an experiment instead", "raftchaos init") if is_for_another_tool else None,
         details={
             "problems": [problem.to_dict() for problem in sorted_problems[: limits.MAX_PROBLEMS_SHOWN]],
             "count": len(sorted_problems),

@@ -61,6 +61,7 @@ def test_an_unsupported_format_is_refused_with_a_link_to_the_equivalents(
     message = " ".join(result.err.split())
     assert f"{tool} files cannot be imported" in message
     assert "docs/migrating.md" in message
+    assert "raftchaos init" in message
 
 
 def test_an_unsupported_document_among_others_is_reported(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
