@@ -139,7 +139,7 @@ def test_pods_can_opt_out_and_max_pods_is_enforced(shop: PodShop, pods: PodClust
     with pytest.raises(ApiError, match="no pod of shop/app=web allows faults"):
         shop.submit(step("partition"))
     pods.kubectl(*annotate, "raftchaos.io/chaos-")
-    with pytest.raises(ApiError, match="more pods: the limit is 1"):
+    with pytest.raises(ApiError, match="too many pods: the limit is 1"):
         shop.submit(step("partition"), targetPods={"selector": {"app": "web"}, "count": 2}, safety={"maxPods": 1})
 
 
