@@ -70,6 +70,8 @@ def test_nonsense_on_the_raft_port_changes_nothing(cluster: Cluster, tmp_path: P
         assert is_closed_within(silent, limits.HANDSHAKE_TIMEOUT * 3), "a silent connection is closed"
     assert not marker.exists()
     assert membership(victim) == before
+    # The peer closes a connection before the line about it reaches the log.
+    wait_until(lambda: all(address in victim.output() for address in addresses), 10, "every connection is logged")
     log_lines = victim.output().splitlines()
     for address in addresses:
         assert len([line for line in log_lines if "Raft port" in line and address in line]) == 1, address
