@@ -133,9 +133,9 @@ def test_a_member_cannot_speak_as_another_one(cluster: Cluster) -> None:
     context = raft_context(trusted, second.data / "identity" / "peer.pem")
     record = read_record(third.data / "identity.msgpack", DATA_DIRECTORY, dict)
     lies = {
-        "its name": ("node-3", read_record(second.data / "identity.msgpack", DATA_DIRECTORY, dict)["directory_id"]),
-        "its name and its data directory": ("node-3", record["directory_id"]),
-        "a data directory that is not its own": ("node-2", record["directory_id"]),
+        "its name": ("node-3", read_record(second.data / "identity.msgpack", DATA_DIRECTORY, dict)["directoryId"]),
+        "its name and its data directory": ("node-3", record["directoryId"]),
+        "a data directory that is not its own": ("node-2", record["directoryId"]),
     }
     for lie, (name, directory) in lies.items():
         identity = PeerIdentity(record["cluster"], name, directory, 99, f"127.0.0.1:{second.raft}")
@@ -159,7 +159,7 @@ def test_certificates_of_another_cluster_open_neither_port(cluster: Cluster, tmp
     assert status in (0, 401), body
     assert "node-1" not in body
     record = read_record(peer.data / "identity.msgpack", DATA_DIRECTORY, dict)
-    identity = PeerIdentity(record["cluster"], "node-9", record["directory_id"], 99, "127.0.0.1:1")
+    identity = PeerIdentity(record["cluster"], "node-9", record["directoryId"], 99, "127.0.0.1:1")
     assert raft_hello(peer, raft_context(trusted, foreign), identity) is None
     wait_until(lambda: "CA that is not trusted here" in peer.output(), 10, "the peer tells why")
     assert peer.ready()
