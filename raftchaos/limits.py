@@ -214,6 +214,8 @@ MAX_PROBLEMS_SHOWN: Final = 50
 MAX_SCENARIO_FAULTS: Final = 16
 MAX_PROBES: Final = 32
 """The maximum number of probes of one experiment."""
+MAX_DEPENDENCY_CALLS: Final = 48
+"""The maximum number of pairs of a probe or load and a dependency for which a task stores the calls per request."""
 MAX_VARIABLES_SIZE: Final = 16 * 1024
 """The maximum size of the variables of one experiment, and of the result of an expression."""
 MAX_EXPRESSION_LENGTH: Final = 1024

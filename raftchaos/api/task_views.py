@@ -27,6 +27,7 @@ from raftchaos.hints import DidYouMean, InspectWith
 from raftchaos.model.api.tasks import (
     AssertionOutcome,
     BreachPoint,
+    DependencyCalls,
     NodeOutcome,
     ProbeCountsUnderFaults,
     ProbeOutcome,
@@ -274,6 +275,7 @@ def _service_outcome(evaluation: Evaluation) -> ServiceOutcome:
             for result in evaluation.assertions
         ),
         survived=describe(evaluation.fault_summary),
+        dependency_calls=tuple(DependencyCalls(**asdict(calls)) for calls in evaluation.dependency_calls),
     )
 
 

@@ -317,6 +317,10 @@ def _drop_runs(task: FinishedTask) -> FinishedTask:
     return replace(task, runs=())
 
 
+def _drop_dependency_calls(task: FinishedTask) -> FinishedTask:
+    return replace(task, evaluation=replace(task.evaluation, dependency_calls=()))
+
+
 def _drop_probes(task: FinishedTask) -> FinishedTask:
     return replace(task, evaluation=replace(task.evaluation, probes=()))
 
@@ -427,6 +431,7 @@ def _limit_nodes(task: FinishedTask) -> FinishedTask:
 
 TRIM_STEPS: Final = (
     _TrimStep("runs", _drop_runs),
+    _TrimStep("dependency calls", _drop_dependency_calls),
     _TrimStep("probes", _drop_probes),
     _TrimStep("node effects", _drop_node_effects),
     _TrimStep("parameters", _drop_parameters),

@@ -18,6 +18,7 @@ from raftchaos import limits
 from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.runs import Effect, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus, Verdict
@@ -244,6 +245,23 @@ class ProbeOutcome(ApiObject, frozen=True):
     """The limit for the response time, or 0 if there is none."""
 
 
+class DependencyCalls(ApiObject, frozen=True):
+    """The calls that the requests of one probe or load made to one dependency before the first fault."""
+
+    source: str
+    """The name of the probe or load."""
+    is_load: bool
+    proxy: str
+    """The name of the proxy in front of the dependency."""
+    use: DependencyUse
+    calls_per_request: float | None = None
+    """The mean number of calls that one request causes, or null if it could not be measured."""
+    background_calls_per_second: float | None = None
+    """The rate of the calls that no probe or load causes, or null if it could not be measured."""
+    is_sequential: bool | None = None
+    """Whether each call of a request waits for the previous one. Null if that is unknown, or there is only one call."""
+
+
 class ReasonView(ApiObject, frozen=True):
     """A reason for a verdict, as data and as a sentence. Later releases may add codes."""
 
@@ -293,6 +311,8 @@ class ServiceOutcome(ApiObject, frozen=True):
     assertions: tuple[AssertionOutcome, ...] = ()
     survived: str = ""
     """A sentence that states how long faults were active and how many checks failed during that time."""
+    dependency_calls: tuple[DependencyCalls, ...] = ()
+    """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
 
 
 class BreachPoint(ApiObject, frozen=True):

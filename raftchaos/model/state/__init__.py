@@ -8,7 +8,8 @@ of the storage format. Fields that end in `_ms` and denote a point in time are m
 - `resolved` defines the resolved experiment with its steps, faults, probes and loads. Start reading here.
 - `tasks` and `runs` record the progress of an experiment.
 - `statuses` has the statuses, verdicts and exit codes of tasks.
-- `evaluation` records what the probes have shown about the service.
+- `evaluation` records what the probes have shown about the service, and `dependency_calls` which of its dependencies
+  their requests use.
 - `probe_failures` defines the ways in which a check can fail, and `probe_counts` the counters of a probe's results.
 - `nodes` defines the entries of the cluster's registry.
 - `schedules` defines the experiments that start automatically, and the freezes (periods in which no experiment may

@@ -15,6 +15,7 @@ from raftchaos import limits
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.state.dependency_calls import StoredDependencyCalls
 from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record
 
@@ -99,3 +100,5 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The results of the assertions, in the order of the document."""
     alternative_cause: SteadyStateReason | None = None
     """An event other than the step's faults that could explain the breach, or None if there is none."""
+    dependency_calls: Annotated[tuple[StoredDependencyCalls, ...], Meta(max_length=limits.MAX_DEPENDENCY_CALLS)] = ()
+    """The calls of each probe and load to each dependency. The dependencies that get faults come first."""

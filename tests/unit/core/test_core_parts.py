@@ -292,10 +292,19 @@ def test_a_finished_task_keeps_its_description_and_parameters() -> None:
 
 def test_a_large_summary_omits_details_in_order_and_lists_them() -> None:
     assert _summarize_task(10, 10).omitted_details == ("runs",)
-    assert _summarize_task(60, 2).omitted_details == ("runs", "probes", "node effects")
+    assert _summarize_task(60, 2).omitted_details == ("runs", "dependency calls", "probes", "node effects")
     many = _summarize_task(120, 2, reason="it broke")
     details = ("step details", "node details")
-    assert many.omitted_details == ("runs", "probes", "node effects", "parameters", "pods", "assertions", *details)
+    assert many.omitted_details == (
+        "runs",
+        "dependency calls",
+        "probes",
+        "node effects",
+        "parameters",
+        "pods",
+        "assertions",
+        *details,
+    )
     assert len(many.nodes) == 120
     assert many.nodes["n0000119"] == task_summary.FinishedNode("failed")
 
