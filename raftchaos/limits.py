@@ -542,6 +542,10 @@ MAX_PROBE_BODY_BYTES: Final = 1024 * 1024
 """A probe reads this much of a response."""
 MAX_PROBE_TEXT_LENGTH: Final = 1024
 """The maximum length of a pattern, a path or a query in a probe."""
+MAX_SEQUENCE_REQUESTS: Final = 16
+"""The maximum number of requests in a sequence or login. A longer sequence would hardly fit into a probe's timeout."""
+MAX_CAPTURES: Final = 8
+"""The maximum number of values that are captured from one response. Each may need a search of the whole body."""
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
 """The CPU time for checking one response. It is limited because a regular expression might never finish."""
 

@@ -80,13 +80,18 @@ def probes_page() -> str:
         ]
         if probe.found_description:
             lines += ["", f"In the condition of a step, `found` is {probe.found_description}."]
+        described: set[type[SpecModel]] = set()
         for key, model in (("parameters", probe.parameters), ("expect", probe.expect)):
-            lines += _fields(f"`{key}`", model, shared=key == "parameters" and name != "http")
+            lines += _fields(f"`{key}`", model, described, shared=key == "parameters" and name != "http")
     return "\n".join(lines) + "\n"
 
 
-def _fields(label: str, model: type[SpecModel], *, shared: bool = False) -> list[str]:
-    """Return tables of a model's fields and nested models. With `shared`, link to the HTTP fields instead."""
+def _fields(label: str, model: type[SpecModel], described: set[type[SpecModel]], *, shared: bool = False) -> list[str]:
+    """Return tables of a model's fields and nested models. With `shared`, link to the HTTP fields instead.
+
+    `described` collects the models that have a table. A model that occurs again gets no second one.
+    """
+    described.add(model)
     lines = ["", f"{label}: {' '.join((model.__doc__ or '').split())}"]
     fields = document_fields(model)
     if shared and issubclass(model, WebParameters):
@@ -96,6 +101,7 @@ def _fields(label: str, model: type[SpecModel], *, shared: bool = False) -> list
     if fields:
         lines += ["", *render_field_table(fields)]
     for field in fields:
-        if (nested_model := find_nested_model(field.type)) is not None:
-            lines += _fields(f"`{field.key}`", nested_model)
+        nested_model = find_nested_model(field.type)
+        if nested_model is not None and nested_model not in described:
+            lines += _fields(f"`{field.key}`", nested_model, described)
     return lines

@@ -7,9 +7,19 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.probes.base import Address, FilePath
+from raftchaos.model.http_requests import (
+    Form,
+    Login,
+    RequestPlan,
+    RequestSequence,
+    SequenceRequest,
+    SessionSeconds,
+    split_origin,
+    validate_sequence_base,
+)
+from raftchaos.model.probes.base import Address, FilePath, ProbeHeaders
 from raftchaos.model.schema.base import SpecModel
-from raftchaos.model.schema.values import HttpToken, RequestBody, RequestHeaders
+from raftchaos.model.schema.values import HttpToken, RequestBody
 from raftchaos.model.schema.violations import FieldConflict, Violation
 from raftchaos.model.spec.write_audit import LoadUrl, WriteAuditSpec, protocol_of
 
@@ -34,9 +44,18 @@ class LoadParameters(SpecModel):
     ]
     method: Annotated[HttpToken, "Method of the requests; default GET."] = "GET"
     headers: Annotated[
-        RequestHeaders | None, "Headers of the requests by name. Each request also gets an X-Request-ID."
+        ProbeHeaders | None,
+        "Headers of the requests by name. A value may be `{valueFrom: NAME}`, which refers to a secret on the "
+        "sending node. Each request also gets an X-Request-ID.",
     ] = None
-    body: Annotated[RequestBody | None, "Body of the requests: either text, or data that is sent as JSON."] = None
+    body: Annotated[
+        RequestBody | None,
+        "Body of the requests: text, or data that is sent as JSON. Any value in the data may be `{valueFrom: NAME}`.",
+    ] = None
+    form: Form = None
+    login: Login = None
+    sequence: RequestSequence = None
+    session_seconds: SessionSeconds = None
     ca_file: Annotated[
         FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
     ] = None
@@ -53,21 +72,60 @@ class LoadParameters(SpecModel):
         "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds}.",
     ] = None
 
+    def _single_request(self) -> SequenceRequest:
+        _, path = split_origin(self.url or "")
+        return SequenceRequest(path=path, method=self.method, form=self.form, body=self.body)
+
+    def request_plan(self) -> RequestPlan:
+        """Return the requests of this load, which must have a `url`."""
+        origin, _ = split_origin(self.url or "")
+        return RequestPlan(
+            origin=origin,
+            headers=self.headers or {},
+            login=self.login or (),
+            requests=self.sequence or (self._single_request(),),
+            session_seconds=self.session_seconds,
+            ca_file=self.ca_file,
+            verify=self.verify,
+        )
+
+    def secret_names(self) -> set[str]:
+        """Return the names of the secret files that the requests refer to."""
+        return set() if self.url is None else self.request_plan().secret_names()
+
     def validate(self) -> Violation | None:
         """Return the first conflict between the fields, or None. A conflict's text says what was expected instead."""
         if (self.url is None) == (self.address is None):
             return FieldConflict("either url or address")
-        has_http_fields = self.method != "GET" or self.headers or self.body is not None
+        optional_http_fields = (self.body, self.form, self.login, self.sequence, self.session_seconds)
+        has_http_fields = (
+            self.method != "GET" or self.headers or any(field is not None for field in optional_http_fields)
+        )
         if self.url is None and has_http_fields:
             return FieldConflict("url together with method, headers or body: with `address`, no request is sent")
         if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
             return FieldConflict("`ledger: {}` and no method, headers or body, because url names a data store")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
+        if self.url is None:
+            if self.ledger is not None:
+                return FieldConflict("url together with ledger: with `address`, no record is written")
+            return None
+        if self.sequence is not None and (violation := validate_sequence_base(self._single_request())):
+            return violation
+        return self.request_plan().validate() or self._validate_ledger(self.url)
+
+    def _validate_ledger(self, url: str) -> Violation | None:
         if self.ledger is None:
             return None
-        if self.url is None:
-            return FieldConflict("url together with ledger: with `address`, no record is written")
-        header_values = (self.headers or {}).values()
-        request_text = " ".join([self.url, self.body or "", *header_values])
-        return self.ledger.validate_for(self.url, request_text)
+        plan = self.request_plan()
+        templates = [value for value in plan.headers.values() if isinstance(value, str)]
+        templates += [template for request in plan.requests for template in request.templates()]
+        if violation := self.ledger.validate_for(url, " ".join([url, *templates])):
+            return violation
+        read_origin, _ = split_origin(self.ledger.read or url)
+        if read_origin != plan.origin and (plan.login or plan.secret_names()):
+            return FieldConflict(
+                "ledger.read with the same scheme, host and port as url, because a login or secret is valid only there"
+            )
+        return None

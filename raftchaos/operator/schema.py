@@ -28,7 +28,8 @@ def to_structural_schema(schema: Json, rules: CelRules) -> Json:
     """
     converted: dict[str, Any] = {key: schema[key] for key in _COPIED_KEYWORDS if key in schema}
     if "type" not in schema:
-        return {"description": schema["description"], _PRESERVE_UNKNOWN_FIELDS: True}
+        description = {"description": schema["description"]} if "description" in schema else {}
+        return {**description, _PRESERVE_UNKNOWN_FIELDS: True}
     for exclusive_keyword, inclusive_keyword in (("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")):
         if exclusive_keyword in schema:
             converted |= {inclusive_keyword: schema[exclusive_keyword], exclusive_keyword: True}

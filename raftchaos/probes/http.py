@@ -9,7 +9,8 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.json_paths import find_all
-from raftchaos.model.probes.http import BodyExpected, HttpExpected, HttpParameters
+from raftchaos.model.http_requests import BodyExpected
+from raftchaos.model.probes.http import HttpExpected, HttpParameters
 from raftchaos.model.state.probe_failures import (
     BodyPartlySearched,
     HeaderMismatch,

@@ -178,7 +178,8 @@ class LoadGenerator:
 
     async def _send_http(self, session: aiohttp.ClientSession, url: str, request_id: str) -> int:
         load = self._load
-        headers = {"User-Agent": "raftchaos", **(load.headers or {}), "X-Request-ID": request_id}
+        literal_headers = {name: value for name, value in (load.headers or {}).items() if isinstance(value, str)}
+        headers = {"User-Agent": "raftchaos", **literal_headers, "X-Request-ID": request_id}
         async with session.request(
             load.method, url, headers=headers, data=load.body, allow_redirects=False
         ) as response:

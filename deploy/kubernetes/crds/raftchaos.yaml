@@ -244,16 +244,251 @@ spec:
                       type: string
                       default: GET
                     headers:
-                      description: Headers of the requests by name. Each request also gets an X-Request-ID.
+                      description: 'Headers of the requests by name. A value may be `{valueFrom: NAME}`, which refers to a
+                        secret on the sending node. Each request also gets an X-Request-ID.'
                       type: object
                       maxProperties: 64
                       additionalProperties:
-                        type: string
-                        maxLength: 1024
+                        x-kubernetes-preserve-unknown-fields: true
                     body:
-                      description: 'Body of the requests: either text, or data that is sent as JSON.'
+                      description: 'Body of the requests: text, or data that is sent as JSON. Any value in the data may be
+                        `{valueFrom: NAME}`.'
                       type: string
                       maxLength: 4096
+                    form:
+                      description: 'Fields of an HTML form, which are sent URL-encoded instead of `body`. A value may be `{valueFrom:
+                        NAME}`.'
+                      type: object
+                      maxProperties: 64
+                      additionalProperties:
+                        x-kubernetes-preserve-unknown-fields: true
+                    login:
+                      description: Requests that log in. They run first, and again after the service has rejected the session.
+                        Their cookies and captured values are available to all other requests.
+                      type: array
+                      minItems: 1
+                      maxItems: 16
+                      items:
+                        description: One request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
+                          a captured value.
+                        type: object
+                        required:
+                        - path
+                        properties:
+                          path:
+                            description: Path and query on the host of `url`, such as /api/cart. It may also be just `${NAME}`,
+                              to request a captured link such as a Location header.
+                            type: string
+                            maxLength: 1024
+                          method:
+                            description: Method of the request; default GET.
+                            type: string
+                            default: GET
+                          headers:
+                            description: 'Headers in addition to those of all requests. A value may be `{valueFrom: NAME}`.'
+                            type: object
+                            maxProperties: 64
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                          form:
+                            description: 'Fields of an HTML form, which are sent URL-encoded instead of `body`. A value may
+                              be `{valueFrom: NAME}`.'
+                            type: object
+                            maxProperties: 64
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                          body:
+                            description: 'Body of the request: text, or data that is sent as JSON. Any value in the data may
+                              be `{valueFrom: NAME}`.'
+                            type: string
+                            maxLength: 4096
+                          capture:
+                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField} or
+                              {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                            type: object
+                            maxProperties: 8
+                            additionalProperties:
+                              description: The place in a response from which a value is taken. Set exactly one field.
+                              type: object
+                              properties:
+                                header:
+                                  description: Name of a response header.
+                                  type: string
+                                jsonPath:
+                                  description: JSONPath (RFC 9535) of a string or number in the body.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
+                                formField:
+                                  description: Name of an `input` or `meta` element in the HTML of the body.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
+                                cookie:
+                                  description: Name of a cookie that this response or an earlier one has set.
+                                  type: string
+                          expect:
+                            description: 'The expected response: {status, belowMs, headers, body}.'
+                            type: object
+                            properties:
+                              status:
+                                description: Expected status code, such as 200 or 2xx, or a list.
+                                x-kubernetes-preserve-unknown-fields: true
+                              belowMs:
+                                description: Time limit for receiving the whole response, in milliseconds.
+                                type: number
+                                maximum: 600000.0
+                                minimum: 0
+                                exclusiveMinimum: true
+                              headers:
+                                description: Expected response headers, each with its value or a list of allowed values; *
+                                  matches any characters.
+                                type: object
+                                maxProperties: 64
+                                additionalProperties:
+                                  x-kubernetes-preserve-unknown-fields: true
+                              body:
+                                description: 'Expected content of the body: {contains, matches, jsonPath, equals}. Only the
+                                  first MiB is read.'
+                                type: object
+                                properties:
+                                  contains:
+                                    description: A string that the text must contain.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  matches:
+                                    description: Regular expression (RE2) that must match somewhere in the text. Prefix it
+                                      with (?i) to ignore case.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  jsonPath:
+                                    description: JSONPath (RFC 9535) that must select a value, such as $.status. If `equals`
+                                      is set, the value must equal it.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  equals:
+                                    description: 'Expected value at jsonPath: a string, a number, true or false.'
+                                    x-kubernetes-preserve-unknown-fields: true
+                    sequence:
+                      description: Requests that are sent one after the other, with cookies, instead of a single request.
+                        `url` is then only the scheme, host and port.
+                      type: array
+                      minItems: 1
+                      maxItems: 16
+                      items:
+                        description: One request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
+                          a captured value.
+                        type: object
+                        required:
+                        - path
+                        properties:
+                          path:
+                            description: Path and query on the host of `url`, such as /api/cart. It may also be just `${NAME}`,
+                              to request a captured link such as a Location header.
+                            type: string
+                            maxLength: 1024
+                          method:
+                            description: Method of the request; default GET.
+                            type: string
+                            default: GET
+                          headers:
+                            description: 'Headers in addition to those of all requests. A value may be `{valueFrom: NAME}`.'
+                            type: object
+                            maxProperties: 64
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                          form:
+                            description: 'Fields of an HTML form, which are sent URL-encoded instead of `body`. A value may
+                              be `{valueFrom: NAME}`.'
+                            type: object
+                            maxProperties: 64
+                            additionalProperties:
+                              x-kubernetes-preserve-unknown-fields: true
+                          body:
+                            description: 'Body of the request: text, or data that is sent as JSON. Any value in the data may
+                              be `{valueFrom: NAME}`.'
+                            type: string
+                            maxLength: 4096
+                          capture:
+                            description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField} or
+                              {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                            type: object
+                            maxProperties: 8
+                            additionalProperties:
+                              description: The place in a response from which a value is taken. Set exactly one field.
+                              type: object
+                              properties:
+                                header:
+                                  description: Name of a response header.
+                                  type: string
+                                jsonPath:
+                                  description: JSONPath (RFC 9535) of a string or number in the body.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
+                                formField:
+                                  description: Name of an `input` or `meta` element in the HTML of the body.
+                                  type: string
+                                  minLength: 1
+                                  maxLength: 1024
+                                cookie:
+                                  description: Name of a cookie that this response or an earlier one has set.
+                                  type: string
+                          expect:
+                            description: 'The expected response: {status, belowMs, headers, body}.'
+                            type: object
+                            properties:
+                              status:
+                                description: Expected status code, such as 200 or 2xx, or a list.
+                                x-kubernetes-preserve-unknown-fields: true
+                              belowMs:
+                                description: Time limit for receiving the whole response, in milliseconds.
+                                type: number
+                                maximum: 600000.0
+                                minimum: 0
+                                exclusiveMinimum: true
+                              headers:
+                                description: Expected response headers, each with its value or a list of allowed values; *
+                                  matches any characters.
+                                type: object
+                                maxProperties: 64
+                                additionalProperties:
+                                  x-kubernetes-preserve-unknown-fields: true
+                              body:
+                                description: 'Expected content of the body: {contains, matches, jsonPath, equals}. Only the
+                                  first MiB is read.'
+                                type: object
+                                properties:
+                                  contains:
+                                    description: A string that the text must contain.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  matches:
+                                    description: Regular expression (RE2) that must match somewhere in the text. Prefix it
+                                      with (?i) to ignore case.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  jsonPath:
+                                    description: JSONPath (RFC 9535) that must select a value, such as $.status. If `equals`
+                                      is set, the value must equal it.
+                                    type: string
+                                    minLength: 1
+                                    maxLength: 1024
+                                  equals:
+                                    description: 'Expected value at jsonPath: a string, a number, true or false.'
+                                    x-kubernetes-preserve-unknown-fields: true
+                    sessionSeconds:
+                      description: Time for which a login must stay valid, in seconds. The login is repeated shortly before
+                        this time is over and never earlier, so a session that the service loses keeps failing. If omitted,
+                        a rejected request causes a new login.
+                      type: number
+                      minimum: 1
+                      maximum: 86400.0
                     caFile:
                       description: File on the sending node with the trusted certificates (PEM), instead of the system's.
                       type: string

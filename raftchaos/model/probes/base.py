@@ -6,8 +6,9 @@ evaluating existing traffic. A *peer* is a running raftchaos instance; user-faci
 
 from __future__ import annotations
 
+import ipaddress
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, Any, Final, NamedTuple, get_args, get_origin
 from urllib.parse import urlsplit
 
@@ -128,14 +129,17 @@ FilePath = Annotated[
 """The absolute path of a file on the node that runs the probe."""
 
 
+SECRET_NAME: Final = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}")
+
+
 class SecretReference(SpecModel):
     """A reference to a secret file on the node that runs the probe. The secret never reaches the cluster or its log."""
 
     value_from: Annotated[
         str,
-        Constraint(re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,62}").fullmatch, "the name of a file"),
+        Constraint(SECRET_NAME.fullmatch, "the name of a file"),
         "Name of the secret file. The peer has a folder of secrets for each host, and reads the file from the folder "
-        "of the request's host.",
+        "of the request's host. For plain HTTP, which is allowed only on loopback, the folder is named HOST:PORT.",
     ]
 
 
@@ -151,6 +155,34 @@ ProbeHeaders = Annotated[
     Meta(max_length=limits.MAX_MATCH_VALUES),
 ]
 """The headers of a probe's request. A value may be a credential or a reference to one."""
+
+
+def is_loopback_host(host: str) -> bool:
+    """Return whether the host of a URL is `localhost` or a loopback address."""
+    try:
+        return ipaddress.ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+def validate_secret_transport(
+    url: str, header_names: Iterable[str], *, verify: bool, proxy_url: str | None
+) -> Violation | None:
+    """Check that a secret in a request can reach only the host of the URL.
+
+    That is certain for HTTPS with a verified certificate, and for a direct connection to this machine.
+    """
+    if any(name.lower() == "host" for name in header_names):
+        return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
+    parts = urlsplit(url)
+    if parts.scheme == "http" and is_loopback_host(parts.hostname or ""):
+        return None if proxy_url is None else FieldConflict("no proxyUrl when sending a secret over plain HTTP")
+    if parts.scheme != "https" or not verify:
+        return FieldConflict(
+            "https and verify: true when sending a secret, or http on 127.0.0.1 or localhost; otherwise another "
+            "server could pose as the host"
+        )
+    return None
 
 
 class WebParameters(SpecModel):
@@ -176,22 +208,19 @@ class WebParameters(SpecModel):
 
     @property
     def uses_secret(self) -> bool:
-        """Whether any header refers to a secret file."""
-        return any(isinstance(value, SecretReference) for value in (self.headers or {}).values())
+        """Whether any request refers to a secret file."""
+        return bool(self.secret_names())
+
+    def secret_names(self) -> set[str]:
+        """Return the names of the secret files that the requests refer to."""
+        return {value.value_from for value in (self.headers or {}).values() if isinstance(value, SecretReference)}
 
     def validate(self) -> Violation | None:
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
         if not self.uses_secret:
             return None
-        if any(name.lower() == "host" for name in self.headers or {}):
-            return FieldConflict("no Host header together with a secret, which may be sent only to the host of the URL")
-        is_authenticated = self.verify and self.url.lower().startswith("https:")
-        if not is_authenticated:
-            return FieldConflict(
-                "https and verify: true when sending a secret; otherwise another server could pose as the host"
-            )
-        return None
+        return validate_secret_transport(self.url, self.headers or {}, verify=self.verify, proxy_url=self.proxy_url)
 
 
 class MonitoringServerParameters(WebParameters):

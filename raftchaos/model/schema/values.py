@@ -178,9 +178,6 @@ HeaderValue = Annotated[
 ]
 """The value of an HTTP header."""
 
-RequestHeaders = Annotated[dict[HttpToken, Annotated[HeaderValue, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)]
-"""The headers of a request to a service. Their values are secret, because they may be credentials."""
-
 HeaderPatterns = Annotated[dict[HttpToken, Annotated[Globs, SECRET]], Meta(max_length=limits.MAX_MATCH_VALUES)]
 """Glob patterns for header values, by header name.
 

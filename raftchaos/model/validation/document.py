@@ -25,6 +25,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.model.schema.errors import (
     MISSING_VALUE,
     Origin,
@@ -272,7 +273,7 @@ def _resolve_experiment(
         for context, hook in _uniquely_named_entries(document, "hooks", "a hook", problems)
     ]
     for context, load in _uniquely_named_entries(document, "load", "a load", problems):
-        reject_nulls_and_references(context, context.path, load)
+        reject_nulls_and_references(context, context.path, load, secret_keys=FIELDS_WITH_SECRETS)
     if not isinstance(document.model, ChaosOrchestration) or document.origin.unreadable_paths:
         return None
     if (

@@ -7,7 +7,7 @@ each fault type. A *raw* step is the document's plain data for that step.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import Any, Final
@@ -256,26 +256,48 @@ def check_serializable(context: ValidationContext, path: Path, parameters: Mappi
 
 
 def reject_nulls_and_references(
-    context: ValidationContext, path: Path, parameters: Mapping[str, Any], body_key: str | None = "body"
+    context: ValidationContext,
+    path: Path,
+    parameters: Mapping[str, Any],
+    body_key: str | None = "body",
+    secret_keys: Container[str] = ("headers",),
 ) -> dict[str, Any]:
     """Report parameters that contain a null or a secret reference (`valueFrom`), and return the other parameters.
 
     A null is rejected because it would otherwise count as an absent field. For example, `hosts:` without a value would
-    select every host. Nulls are allowed only inside the parameter named by `body_key`, which holds a message body that
-    is sent unchanged. Secret references are allowed only in `headers`.
+    select every host. Nulls are allowed only inside a message body, which is sent unchanged: in the parameter named by
+    `body_key`, and in the `body` of each request of a login or sequence. Secret references are allowed only in the
+    parameters named by `secret_keys`.
     """
     accepted_parameters: dict[str, Any] = {}
     for key, value in parameters.items():
-        null_paths = find_null_paths(value, (*path, key)) if key != body_key or value is None else ()
-        if key != "headers" and _has_secret_reference(value):
-            expected = "a plain value: only the headers of probes and hooks can refer to a peer's secrets"
+        null_paths = [
+            null_path
+            for null_path in find_null_paths(value, (*path, key))
+            if not _is_inside_body(null_path[len(path) :], body_key)
+        ]
+        if key not in secret_keys and _has_secret_reference(value):
+            expected = (
+                "a plain value: only the headers, forms and bodies of HTTP requests can refer to a peer's secrets"
+            )
             context.problems.add(context.origin, (*path, key), "valueFrom", InvalidValue(expected))
-        elif invalid_paths := list(null_paths):
-            for null_path in invalid_paths:
+        elif null_paths:
+            for null_path in null_paths:
                 context.problems.add(context.origin, null_path, format_value(None), MISSING_VALUE)
         else:
             accepted_parameters[key] = value
     return accepted_parameters
+
+
+def _is_inside_body(relative_path: Path, body_key: str | None) -> bool:
+    """Return whether a path, which starts with the name of a parameter, leads to a value within a message body."""
+    match relative_path:
+        case ("login" | "sequence", int(), "body", _, *_):
+            return True
+        case (key, _, *_):
+            return key == body_key
+        case _:
+            return False
 
 
 def _has_secret_reference(value: object) -> bool:

@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from raftchaos.model.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.schema.errors import format_value
 from raftchaos.model.schema.validator import parse_model
@@ -63,9 +64,9 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
         if not isinstance(raw_section, Mapping):
             return None
         body_key = "body" if section == "parameters" else None
-        model = parse_model(
-            model_class, reject_nulls_and_references(context, path, raw_section, body_key), context.report, path
-        )
+        secret_keys = FIELDS_WITH_SECRETS if section == "parameters" else ()
+        accepted_fields = reject_nulls_and_references(context, path, raw_section, body_key, secret_keys)
+        model = parse_model(model_class, accepted_fields, context.report, path)
         if model is not None:
             arguments[section] = model.to_document()
             check_serializable(context, path, arguments[section])

@@ -64,7 +64,7 @@ class HttpStore(Store):
             self._session = self.client.create_session(tls, limit=0, ttl_dns_cache=1)
         headers = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
         for name, value in (self.load.headers or {}).items():
-            if is_write or RECORD_PLACEHOLDER not in value:
+            if isinstance(value, str) and (is_write or RECORD_PLACEHOLDER not in value):
                 headers[name] = self._insert_record_name(value, number)
         headers["X-Request-ID"] = f"{self.audit_id}-{method}-{number}"
         url = self._insert_record_name(self.url, number)

@@ -115,7 +115,8 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "expct": {}}, "expct: an unknown field"),
     (
         {**HTTP, "parameters": {**URL, "metod": "GET"}},
-        "one of url, headers, caFile, verify, proxyUrl, method, body, keepAlive; method?",
+        "one of url, headers, caFile, verify, proxyUrl, method, body, keepAlive, form, login, sequence, "
+        "sessionSeconds; method?",
     ),
     ({**HTTP, "parameters": {"url": "ftp://shop"}}, "a URL, such as http://"),
     ({**HTTP, "parameters": {"url": "http://shop:99999/"}}, "a URL, such as http://"),
@@ -178,7 +179,8 @@ def test_a_header_may_name_a_secret_of_the_peer() -> None:
 @pytest.mark.parametrize(
     ("parameters", "expected"),
     [
-        ({"url": "http://127.0.0.1/"}, "https and verify: true when sending a secret"),
+        ({"url": "http://shop/"}, "https and verify: true when sending a secret"),
+        ({"url": "http://127.0.0.1/", "proxyUrl": "http://proxy:3128"}, "no proxyUrl when sending a secret"),
         ({"url": "https://shop/", "verify": False}, "https and verify: true when sending a secret"),
         (
             {"url": "https://shop/", "headers": {**SECRET_HEADERS, "hOst": "other"}},

@@ -12,8 +12,9 @@ from multidict import CIMultiDict
 
 from raftchaos import limits
 from raftchaos.address import is_link_local
+from raftchaos.model.http_requests import BodyExpected
 from raftchaos.model.probes.base import TextExpected
-from raftchaos.model.probes.http import BodyExpected, HttpExpected
+from raftchaos.model.probes.http import HttpExpected
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.probes.prometheus import PrometheusExpected
 from raftchaos.model.state.probe_failures import (
