@@ -824,7 +824,7 @@ MUTANTS = (
     Mutant(
         "an undo record in Kubernetes can only revert a fault",
         "faults.kubernetes.remote_journal:parse_undo_step",
-        "changed",
+        "changed_pointers",
         "unit/faults/test_remote_journal.py",
         "True",
     ),
