@@ -151,6 +151,7 @@ class ConnectionPool:
 
     def __init__(self) -> None:
         self._idle: dict[HttpEndpoint, list[tuple[float, PeerConnection]]] = {}
+        self._close_count = 0
 
     @asynccontextmanager
     async def connection(self, endpoint: HttpEndpoint, timeout: float) -> AsyncIterator[PeerConnection]:
@@ -159,11 +160,13 @@ class ConnectionPool:
         Raises:
             ConnectError: A new connection could not be established.
         """
+        close_count = self._close_count
         connection = self._take_idle(endpoint) or await PeerConnection.open(endpoint, timeout)
         try:
             yield connection
         finally:
-            if connection.is_reusable():
+            # If the pool was closed during the request, nothing would close the connection later.
+            if close_count == self._close_count and connection.is_reusable():
                 self._idle.setdefault(endpoint, []).append((asyncio.get_running_loop().time(), connection))
             else:
                 connection.close()
@@ -177,7 +180,8 @@ class ConnectionPool:
         return None
 
     def close(self) -> None:
-        """Close all idle connections."""
+        """Close all idle connections. Those in use are closed when their requests end."""
+        self._close_count += 1
         for idle_connections in self._idle.values():
             for _, connection in idle_connections:
                 connection.close()

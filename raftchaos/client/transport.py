@@ -261,8 +261,10 @@ def _translate_errors(address: str) -> Iterator[None]:
         yield
     except ConnectError as error:
         raise NotSentError(f"{address}: {_describe_error(error.__cause__ or error)}") from error
-    except (IncompleteResponseError, TimeoutError) as error:
+    except IncompleteResponseError as error:
         raise ResponseLostError(f"{address}: {_describe_error(error.__cause__ or error)}") from error
+    except TimeoutError as error:
+        raise ResponseLostError(f"{address}: {_describe_error(error)}") from error
 
 
 def _describe_error(error: BaseException) -> str:

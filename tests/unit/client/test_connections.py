@@ -15,7 +15,9 @@ import pytest
 
 from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client import Client
+from raftchaos.client.endpoints import Credentials
 from raftchaos.client.http import ConnectError, ConnectionPool, IncompleteResponseError, PeerConnection
+from raftchaos.client.transport import ApiRequest, ResponseLostError, Transport
 from raftchaos.errors import TooLarge
 from tests.support.tls.server_certificates import write_certificate
 
@@ -87,6 +89,20 @@ async def get(pool: ConnectionPool, listener: Listener, path: str) -> str:
 async def test_a_connection_is_reused_after_a_complete_response(pool: ConnectionPool, listener: Listener) -> None:
     assert [await get(pool, listener, path) for path in ("/one", "/two")] == ["/one", "/two"]
     assert listener.connections == 1
+
+
+async def test_a_connection_in_use_is_closed_once_its_pool_is_closed(pool: ConnectionPool, listener: Listener) -> None:
+    async with pool.connection(listener.endpoint, 5) as connection:
+        pool.close()
+        assert connection.is_reusable()
+    assert not connection.is_reusable()
+
+
+async def test_a_timeout_is_reported_as_a_timeout(listener: Listener) -> None:
+    """The cause of asyncio's `TimeoutError` is a `CancelledError`, which means nothing to a user."""
+    transport = Transport([listener.endpoint.address], 5, Credentials(insecure=True))
+    with pytest.raises(ResponseLostError, match="no response in time"):
+        await transport.call_once(ApiRequest("GET", "/half"), listener.endpoint.address, 0.2)
 
 
 async def test_the_response_to_a_cancelled_request_is_not_given_to_the_next(
