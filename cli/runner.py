@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import TaskView
     from raftchaos.model.loader import Document
+    from raftchaos.report.junit import MissingReport
 
     TaskSubmission = Coroutine[Any, Any, list[TaskView]]
 
@@ -281,9 +282,14 @@ async def run_experiments(
 ) -> None:
     """Run the experiments, sequentially unless `options.together` is set, and append their tasks to `finished`.
 
-    The reports are written even if the wait is interrupted, so that CI can show partial results.
+    The reports are written even if the wait is interrupted, so that CI can show partial results. A JUnit report then
+    also lists the experiments that were refused or never submitted.
     """
-    reports: list[TaskReport] = []
+    from raftchaos.report.junit import MissingReport
+
+    reports: dict[str, TaskReport | MissingReport] = {
+        experiment.name: MissingReport(experiment.name) for experiment in experiments
+    }
     ran_to_end = False
     try:
         groups = [experiments] if options.together else [[experiment] for experiment in experiments]
@@ -291,14 +297,15 @@ async def run_experiments(
             await _run_group(client, group, documents, options, finished, reports)
         ran_to_end = True
     finally:
-        if reports:
-            for file in options.reports:
-                try:
-                    write_reports(reports, file)
-                except RaftchaosError as error:
-                    if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
-                        raise
-                    print(f"there is no report: {error}", file=sys.stderr, flush=True)
+        has_all_reports = not any(isinstance(report, MissingReport) for report in reports.values())
+        for file in options.reports:
+            try:
+                if has_all_reports or file.suffix == _JUNIT_SUFFIX:
+                    write_reports(list(reports.values()), file)
+            except RaftchaosError as error:
+                if ran_to_end:  # After an interrupted wait, raising this error would hide the original one.
+                    raise
+                print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
 
 async def _run_group(
@@ -307,20 +314,29 @@ async def _run_group(
     documents: Sequence[Document],
     options: WaitOptions,
     finished: list[TaskView],
-    reports: list[TaskReport],
+    reports: dict[str, TaskReport | MissingReport],
 ) -> None:
-    """Submit a group of experiments together, wait for each, and append the results to `finished` and `reports`."""
+    """Submit a group of experiments together, and wait for each.
+
+    The tasks are appended to `finished`. If `options` asks for reports, they are stored in `reports` by experiment.
+    """
     from raftchaos.cli.hints import warn_about_unused_proxies
+    from raftchaos.report.junit import MissingReport
 
     proxy_checks: list[asyncio.Task[None]] = []
+    submitted: list[TaskView] = []
 
     async def submit_group() -> list[TaskView]:
-        views = await submit_experiments(client, group, documents, cancel_on_error=not options.keep_running)
-        proxy_checks.append(asyncio.create_task(warn_about_unused_proxies(client, views)))
-        return views
+        try:
+            await submit_experiments(client, group, documents, submitted, cancel_on_error=not options.keep_running)
+        except RaftchaosError as error:
+            refused = group[len(submitted)]
+            reports[refused.name] = MissingReport(refused.name, error)
+            raise
+        proxy_checks.append(asyncio.create_task(warn_about_unused_proxies(client, submitted)))
+        return submitted
 
     submission = submit_group()
-    task_ids: list[str] = []
     ran_to_end = False
     try:
         if options.keep_running:
@@ -328,26 +344,34 @@ async def _run_group(
             for index, task_id in enumerate(task_ids):
                 finished.append(await watch_task(client, task_id, options.timeout, task_ids[index + 1 :]))
         else:
-            finished += await submit_and_wait(client, submission, options.timeout, task_ids)
+            finished += await submit_and_wait(client, submission, options.timeout, [])
         ran_to_end = True
     finally:
         for proxy_check in proxy_checks:
             proxy_check.cancel()
         if options.reports:
-            for task_id in task_ids:
+            for experiment, view in zip(group, submitted, strict=False):
                 try:
-                    reports.append(await client.report(task_id))
+                    reports[experiment.name] = await client.report(view.id)
                 except RaftchaosError as error:
+                    reports[experiment.name] = MissingReport(experiment.name, error)
                     if ran_to_end:
                         raise
                     print(f"there is no report: {error}", file=sys.stderr, flush=True)
 
 
 async def submit_experiments(
-    client: Client, experiments: Sequence[Document], documents: Sequence[Document], *, cancel_on_error: bool
+    client: Client,
+    experiments: Sequence[Document],
+    documents: Sequence[Document],
+    views: list[TaskView],
+    *,
+    cancel_on_error: bool,
 ) -> list[TaskView]:
-    """Submit the experiments. If one is refused, the earlier ones keep running unless `cancel_on_error` is set."""
-    views: list[TaskView] = []
+    """Submit the experiments, append the task of each to `views`, and return that list.
+
+    If an experiment is refused, the earlier ones keep running unless `cancel_on_error` is set.
+    """
     for experiment in experiments:
         try:
             views.append(await client.submit(experiment.source_data, scenarios=scenarios_of(experiment, documents)))

@@ -204,7 +204,7 @@ async def _submit_without_waiting(
     from raftchaos.cli.runner import owned_tasks
 
     async with owned_tasks(
-        client, submit_experiments(client, experiments, documents, cancel_on_error=False), []
+        client, submit_experiments(client, experiments, documents, [], cancel_on_error=False), []
     ) as views:
         await warn_about_unused_proxies(client, views)
     return views

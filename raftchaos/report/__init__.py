@@ -28,6 +28,7 @@ from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
+    from raftchaos.report.junit import MissingReport
 
 FORMATS: Final = {
     "html": ".html",
@@ -38,8 +39,11 @@ FORMATS: Final = {
 """The file name extension of each format."""
 
 
-def render_reports(*reports: TaskReport, form: str) -> str:
-    """Render the reports in the format named `form`, a key of `FORMATS`. Only `junit` accepts more than one report."""
+def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
+    """Render the reports in the format named `form`, a key of `FORMATS`.
+
+    Only `junit` accepts more than one report, or a `MissingReport`.
+    """
     text: str = importlib.import_module(f"raftchaos.report.{form}").render(*reports)
     return text
 

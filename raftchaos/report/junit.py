@@ -5,16 +5,18 @@ check. A *weak spot* is a minimal set of faults that breaks the service, and a *
 weak spots.
 
 A test case contains a `failure` element if it failed, `error` if it was inconclusive, and `skipped` if it did not run.
+An experiment without a report gets a suite too, so that a CI page never shows only the experiments that ran.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Final
+from typing import Final, NamedTuple
 from xml.etree import ElementTree as XML
 
+from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.report import NoteKind, ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explanations import explain_run_reason
@@ -31,10 +33,19 @@ _FAILED_STATUSES: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
 _SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
 
 
-def render(*reports: TaskReport) -> str:
-    """Return an XML document with one test suite for each report."""
+class MissingReport(NamedTuple):
+    """An experiment that should have run, but has no report."""
+
+    experiment: str
+    error: RaftchaosError | None = None
+    """The error that prevented the experiment or its report. None if the command ended before submitting it."""
+
+
+def render(*reports: TaskReport | MissingReport) -> str:
+    """Return an XML document with one test suite for each experiment."""
     suites = XML.Element("testsuites", {"name": "raftchaos"})
-    suites.extend(map(_suite, reports))
+    for report in reports:
+        suites.append(_missing_suite(report) if isinstance(report, MissingReport) else _report_suite(report))
     for attribute in _COUNTED_ELEMENTS:
         suites.attrib[attribute] = str(sum(int(suite.attrib[attribute]) for suite in suites))
     suites.attrib["time"] = f"{sum(float(suite.attrib['time']) for suite in suites):.3f}"
@@ -43,7 +54,7 @@ def render(*reports: TaskReport) -> str:
     return f'<?xml version="1.0" encoding="UTF-8"?>\n{text}\n'
 
 
-def _suite(report: TaskReport) -> XML.Element:
+def _report_suite(report: TaskReport) -> XML.Element:
     task = report.task
     cases = [
         _case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict_outcome(report)),
@@ -64,22 +75,31 @@ def _suite(report: TaskReport) -> XML.Element:
             for step in task.steps
         ),
     ]
+    submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
+    suite = _suite(task.name, cases)
+    suite.attrib["timestamp"] = f"{submitted_at:%Y-%m-%dT%H:%M:%S}"
+    XML.SubElement(suite, "system-out").text = f"{task.id}: {report_text.headline(report)}"
+    return suite
+
+
+def _missing_suite(missing: MissingReport) -> XML.Element:
+    if missing.error is None:
+        outcome = ("skipped", "not run, because the command ended before it submitted this experiment")
+    else:
+        outcome = ("error", f"no verdict: {missing.error.message}; {missing.error.hint}")
+    return _suite(missing.experiment, [_case("verdict", "experiment", 0.0, outcome)])
+
+
+def _suite(experiment: str, cases: Sequence[XML.Element]) -> XML.Element:
+    """Return the suite of an experiment. The first case must be the verdict, which covers the whole duration."""
     counts = {
         name: str(sum(element is None or case.find(element) is not None for case in cases))
         for name, element in _COUNTED_ELEMENTS.items()
     }
-    submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
-    attributes = {
-        "name": task.name,
-        **counts,
-        "time": cases[0].attrib["time"],
-        "timestamp": f"{submitted_at:%Y-%m-%dT%H:%M:%S}",
-    }
-    suite = XML.Element("testsuite", attributes)
+    suite = XML.Element("testsuite", {"name": experiment, **counts, "time": cases[0].attrib["time"]})
     for case in cases:
-        case.attrib["classname"] = f"{task.name}.{case.attrib['classname']}"
+        case.attrib["classname"] = f"{experiment}.{case.attrib['classname']}"
         suite.append(case)
-    XML.SubElement(suite, "system-out").text = f"{task.id}: {report_text.headline(report)}"
     return suite
 
 

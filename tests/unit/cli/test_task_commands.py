@@ -210,6 +210,18 @@ async def test_several_experiments_run_in_turn_and_share_one_table_and_one_repor
     assert (refused.code, "use JUnit (.xml)" in refused.err) == (2, True)
 
 
+async def test_a_junit_report_lists_refused_and_skipped_experiments(ask: AsyncCliRunner, tmp_path: Path) -> None:
+    (tmp_path / "a.yaml").write_text(LATENCY_EXPERIMENT.replace("node-1, node-2", "node-9"))
+    (tmp_path / "b.yaml").write_text(LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
+    report = tmp_path / "junit.xml"
+    assert (await ask("run", str(tmp_path), "--report", str(report))).code == 5
+    suites = JUnitXml.fromstring(report.read_bytes())
+    assert [(suite.name, suite.errors, suite.skipped) for suite in suites] == [
+        ("slow-payments", 1, 0),
+        ("slower-payments", 0, 1),
+    ]
+
+
 async def test_two_orchestrations_together(served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path) -> None:
     file = tmp_path / "two.yaml"
     file.write_text(LATENCY_EXPERIMENT + "---\n" + LATENCY_EXPERIMENT.replace("slow-payments", "slower-payments"))
