@@ -51,6 +51,7 @@ class Chaos(FaultInjector):
             yield proxy
         finally:
             self._open_proxies.remove(proxy)
+            self._revert_abandoned_tasks()
             self.call_api(lambda client: client.remove_proxy(unique_name))
 
     def explore(

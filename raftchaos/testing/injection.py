@@ -14,14 +14,15 @@ import time
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
 from raftchaos.address import parse_address
 from raftchaos.client import Client
-from raftchaos.errors import InjectionFailed, RaftchaosError
+from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.model.catalog_text import describe_unreadable_connections
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.schema.errors import closest_match
@@ -60,6 +61,8 @@ class FaultInjector:
         self.peer = member.peer
         """The address of the peer's API, for `raftchaos.Client` and `raftchaos --peer`."""
         self._member = member
+        self._abandoned_tasks: dict[str, dict[str, Any]] = {}
+        """The document of each task whose block never began, but which the peer may have accepted or may yet accept."""
 
     @contextmanager
     def fault(self, type_: str, parameters: Mapping[str, Any] | None = None) -> Iterator[Fault]:
@@ -75,11 +78,17 @@ class FaultInjector:
         """
         fault = Fault(self, type_, f"{self._member.task_id_prefix}{type_}-{os.urandom(4).hex()}")
         document = _fault_experiment(type_, parameters or {})
+        self._revert_abandoned_tasks()
         try:
             self.call_api(lambda client: _inject(client, document, fault.task))
-        except BaseException:  # A test timeout can interrupt the call when the fault is already active.
-            with suppress(RaftchaosError, TimeoutError):
-                self.call_api(lambda client: _revert(client, fault.task))
+        except (InvalidDocument, Refused):
+            raise
+        except BaseException as error:  # For example, the submission or the test itself has timed out.
+            self._abandoned_tasks[fault.task] = document
+            try:
+                self._revert_abandoned_tasks()
+            except (RaftchaosError, TimeoutError) as revert_error:
+                error.add_note(f"The fault may be active; it is reverted at the fixture's next use: {revert_error!r}")
             raise
         try:
             yield fault
@@ -92,6 +101,16 @@ class FaultInjector:
             elif type_ in PROXY_FAULTS:
                 hint = ": does your program connect to the address of the proxy?"
             warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=3)
+
+    def _revert_abandoned_tasks(self) -> None:
+        """Make sure that no abandoned task has an active fault, now or later.
+
+        Raises:
+            RaftchaosError, TimeoutError: The peer does not respond. The next call tries again.
+        """
+        for task, document in list(self._abandoned_tasks.items()):
+            self.call_api(partial(_withdraw, document=document, task=task))
+            del self._abandoned_tasks[task]
 
     def call_api(self, request: Callable[[Client], Coroutine[Any, Any, T]]) -> T:
         """Run `request` with a client of the peer, and return its result.
@@ -238,6 +257,19 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
 def _run_reason(view: TaskView) -> str:
     """Return the reason why the task's run is waiting or has failed."""
     return next((run.reason for run in view.steps[0].runs if run.reason), "no reason is known")
+
+
+async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None:
+    """Revert the fault of a task whose submission may still be on its way.
+
+    Canceling alone would fail if the peer has not accepted the task yet, and the fault would begin afterward.
+    Submissions with the same ID are idempotent, so once the task exists, the delayed submission has no effect.
+    """
+    try:
+        await client.submit(document, task_id=task)
+    except (Halted, InvalidDocument, Refused):
+        return
+    await _revert(client, task)
 
 
 async def _revert(client: Client, task: str) -> TaskView:

@@ -18,8 +18,10 @@ import psutil
 import pytest
 
 from raftchaos import Client
-from raftchaos.errors import InjectionFailed, InvalidDocument, UsageError
+from raftchaos.address import parse_address
+from raftchaos.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
+from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.shared_peer import join_shared_peer
@@ -102,6 +104,25 @@ def test_a_fault_lasts_as_long_as_its_block(web: Proxy) -> None:
         assert fault.touched == 1
     assert fault.touched == 1
     assert probe(web.port, "/pay")[2] == 200
+
+
+def test_a_fault_whose_submission_timed_out_is_reverted(tmp_path: Path, upstream: Upstream) -> None:
+    """The peer is frozen until the client has given up, and then finds the submission in its socket."""
+    with join_shared_peer(tmp_path / "peer") as member:
+        chaos = Chaos(member)
+        _, port = parse_address(member.peer)
+        peer = psutil.Process(
+            next(sock.pid for sock in psutil.net_connections() if sock.status == "LISTEN" and sock.laddr.port == port)
+        )
+        with chaos.proxy("web", f"127.0.0.1:{upstream.port}") as web:
+            peer.suspend()
+            try:
+                with pytest.raises(OutcomeUnknown) as caught, web.http_error(status_code=503):
+                    pytest.fail("the block began although the peer is frozen")
+            finally:
+                peer.resume()
+        task = chaos.call_api(lambda client: client.task(caught.value.details["task"]))
+        assert task.status == TaskStatus.CANCELLED
 
 
 def test_faults_add_up(web: Proxy) -> None:
