@@ -14,6 +14,7 @@ strings.
 The main modules, in the order in which data flows:
 
 - `samples` and `traffic`: what the nodes send, and how requests are counted per second.
+- `status_baseline`: which redirects and client errors in the traffic through a proxy count as failures.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.

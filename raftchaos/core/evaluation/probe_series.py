@@ -20,10 +20,13 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos import limits
 from raftchaos.core.evaluation.periodicity import Periodicity, detect_periodicity
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.slo import Objective, SloStatus
+from raftchaos.core.evaluation.status_baseline import StatusBaseline
 from raftchaos.core.evaluation.traffic import StragglerTracker
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.core.evaluation.windows import FaultWindow, WindowKey
@@ -318,6 +321,7 @@ class TrafficSeries(ProbeSeries):
         self._first_sample_ms = 0
         self._stragglers = StragglerTracker()
         self._slowest_response_ms = 0
+        self._status_baseline = StatusBaseline()
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         self._first_sample_ms = self._first_sample_ms or now_ms
@@ -393,6 +397,9 @@ class TrafficSeries(ProbeSeries):
         carried_over = self._stragglers.pending.requests
         begin_ms = 1000 * (second - 1)
         end_ms = 1000 * second
+        status_change = self._status_baseline.observe(end_ms, sample, self._first_fault_ms)
+        sample = _with_failures(sample, status_change.certain)
+        self.bad += status_change.certain
         for window, ended_stragglers, max_bad in self._stragglers.observe(end_ms, sample, windows):
             failed = min(sample.failed, max_bad)
             for objective, (_, bad) in zip(
@@ -426,6 +433,7 @@ class TrafficSeries(ProbeSeries):
                 failed=sample.failed,
                 slowest_ms=sample.duration_ms,
                 carried_over=carried_over,
+                status_change=status_change,
             )
             for total, bad in sample.counts
         )
@@ -473,7 +481,14 @@ def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:
         duration_ms=max(first.duration_ms, second.duration_ms),
         pending_requests=first.pending_requests.plus(second.pending_requests),
         failed=first.failed + second.failed,
+        statuses=first.statuses.plus(second.statuses),
     )
+
+
+def _with_failures(sample: ProbeSample, count: int) -> ProbeSample:
+    """Return a sample in which `count` more of the requests have failed."""
+    counts = tuple((total, min(total, bad + count)) for total, bad in sample.counts)
+    return replace(sample, counts=counts, failed=sample.failed + count)
 
 
 def series_for(probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> ProbeSeries:

@@ -6,7 +6,7 @@ A *probe* is a repeated check of a service, and a *task* is an accepted experime
 
 from __future__ import annotations
 
-from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, PendingRequests
+from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import Count, Finite, PeerMessage, Record
@@ -67,6 +67,8 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """For traffic, the number of failed requests, regardless of the objectives."""
     write_audit: WriteAuditStatus | None = None
     """For a write audit (the check that confirmed writes can still be read), the audit's current status."""
+    statuses: StatusCounts = NO_STATUS_COUNTS
+    """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
 
     @property
     def is_stalled(self) -> bool:

@@ -54,6 +54,7 @@ from raftchaos.model.reasons.observations import (
     OutageTooLong,
     SeenTooBriefly,
     SlowRequests,
+    StatusesMayHaveChanged,
     TooFewGoodAnswers,
     TooManyErrors,
     WrongAnswers,
@@ -481,11 +482,26 @@ class TrafficObjective(Objective):
         """
         return super()._are_errors_significant(has_ended=has_ended or self._sequential_test.rejected)
 
+    def inconclusive_reason(self, until_ms: int, window_ms: int, *, is_one_shot: bool) -> Observation | None:
+        """Return why the objective is not certain to have been met, which includes a possible change of statuses."""
+        if reason := super().inconclusive_reason(until_ms, window_ms, is_one_shot=is_one_shot):
+            return reason
+        stats = self.reported_stats
+        change = stats.status_change
+        # The certain part has been judged as errors. If it was a tolerated burst, so was the rest of that burst.
+        burst_bad, burst_total = stats.widest_burst
+        tolerated = burst_total if burst_bad * 2 > burst_total else change.certain
+        if change.possible - tolerated > self.allowed_share * stats.total:
+            return StatusesMayHaveChanged(self._probe_name, stats.total, change.possible, change.status_class)
+        return None
+
     def _error_count(self) -> ErrorCount:
         mostly_slow = self.stats.failed * 2 < self.stats.bad
         if self._latency_limit_ms and mostly_slow:
             return SlowRequests(self._probe_name, self.stats.total, self.stats.bad, self._latency_limit_ms)
-        return FailedRequests(self._probe_name, self.stats.total, self.stats.bad)
+        change = self.stats.status_change
+        changed_status = change.status_class if change.certain * 2 > self.stats.bad else ""
+        return FailedRequests(self._probe_name, self.stats.total, self.stats.bad, changed_status)
 
 
 class ThroughputObjective(TrafficObjective):

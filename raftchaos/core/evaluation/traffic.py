@@ -165,6 +165,7 @@ def sample_from_bucket(at_ms: int, bucket: bytes, probe: TrafficProbe) -> ProbeS
         pending_requests=traffic.waiting,
         duration_ms=slowest_ms,
         failed=traffic.errors,
+        statuses=traffic.statuses,
     )
 
 

@@ -26,6 +26,7 @@ from math import sqrt
 from typing import Final, NamedTuple
 
 from raftchaos.core.evaluation.sequential_test import binomial_tail_bound
+from raftchaos.core.evaluation.status_baseline import NO_STATUS_CHANGE, StatusChange
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import MAX_INT64
 
@@ -70,6 +71,8 @@ class Measurement(NamedTuple):
 
     Pending requests affect whether the second was served, but they are added to the totals only when they end.
     """
+    status_change: StatusChange = NO_STATUS_CHANGE
+    """For traffic, how the statuses differ from the baseline's. `bad` and `failed` include the certain part."""
 
     @property
     def is_served(self) -> bool:
@@ -125,6 +128,7 @@ class WindowStats:
         self.total = 0.0
         self.bad = 0.0
         self.failed = 0.0
+        self.status_change = NO_STATUS_CHANGE
         self.measurements = 0
         self._unhealthy = 0
         """The number of unhealthy measurements."""
@@ -389,6 +393,7 @@ class WindowStats:
         self.total += measurement.total
         self.bad += measurement.bad
         self.failed += measurement.failed
+        self.status_change = self.status_change.plus(measurement.status_change)
         late_failures = min(measurement.bad, measurement.carried_over)
         if not measurement.is_pending:
             self._update_hidden_outage(late_failures)

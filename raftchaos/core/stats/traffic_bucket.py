@@ -101,6 +101,25 @@ class PendingRequests(NamedTuple):
         return PendingRequests(self.requests + other.requests, max(self.oldest_age_seconds, other.oldest_age_seconds))
 
 
+class StatusCounts(NamedTuple):
+    """The numbers of HTTP responses that are neither successes nor errors, and so may be good or bad.
+
+    `raftchaos.core.evaluation.status_baseline` judges them by how common they were before the first fault.
+    """
+
+    redirects: _Count = 0
+    """The responses with a 3xx status other than 304 Not Modified, which is a success."""
+    client_errors: _Count = 0
+    """The responses with a 4xx status."""
+
+    def plus(self, other: StatusCounts) -> StatusCounts:
+        """Return the sum of both counts."""
+        return StatusCounts(self.redirects + other.redirects, self.client_errors + other.client_errors)
+
+
+NO_STATUS_COUNTS: Final = StatusCounts()
+
+
 class RequestTotals(NamedTuple):
     """The totals of the requests that ended during a bucket, for one proxy, one endpoint, or all traffic.
 
@@ -114,6 +133,7 @@ class RequestTotals(NamedTuple):
     """The latencies of the answered requests, in milliseconds."""
     waiting: PendingRequests
     """The requests that were still pending at the end of the bucket."""
+    statuses: StatusCounts = NO_STATUS_COUNTS
 
     @property
     def answered(self) -> int:
@@ -171,6 +191,8 @@ class TrafficBucket(Struct):
     """The number of client connections that stayed open throughout the bucket, mostly those of connection pools."""
     operations: Operations = field(default_factory=list)
     """Statistics of database and broker commands, by proxy and name. `counts` also includes them, as requests."""
+    statuses: Annotated[dict[_Name, StatusCounts], _ENDPOINT_LIMIT] = field(default_factory=dict)
+    """The redirects and client errors of each endpoint that had any, and of `ALL_ENDPOINTS`."""
 
     @property
     def events(self) -> int:
@@ -211,6 +233,7 @@ class _LazyBucket(Struct):
     latencies: dict[str, Raw]
     waiting: PendingRequests
     proxies: dict[str, Raw] = field(default_factory=dict)
+    statuses: dict[str, StatusCounts] = field(default_factory=dict)
 
 
 def decode_totals(data: bytes, endpoint: str = ALL_ENDPOINTS, proxy: str | None = None) -> RequestTotals:
@@ -228,12 +251,13 @@ def decode_totals(data: bytes, endpoint: str = ALL_ENDPOINTS, proxy: str | None 
         empty = RequestTotals(0, 0, LogHistogram(), PendingRequests())
         return _decode(bucket.proxies[proxy], RequestTotals) if proxy in bucket.proxies else empty
     histogram = _decode(bucket.latencies[endpoint], LogHistogram) if endpoint in bucket.latencies else LogHistogram()
+    statuses = bucket.statuses.get(endpoint, NO_STATUS_COUNTS)
     if endpoint == ALL_ENDPOINTS:
         _validate_counts(bucket.counts.type)
-        return RequestTotals(*bucket.counts.type.get(REQUEST, (0, 0)), histogram, bucket.waiting)
+        return RequestTotals(*bucket.counts.type.get(REQUEST, (0, 0)), histogram, bucket.waiting, statuses)
     endpoint_counts = _decode(bucket.counts.endpoint, EventCounts)
     pending = bucket.waiting if LOAD in bucket.counts.type and endpoint in endpoint_counts else PendingRequests()
-    return RequestTotals(*endpoint_counts.get(endpoint, (0, 0)), histogram, pending)
+    return RequestTotals(*endpoint_counts.get(endpoint, (0, 0)), histogram, pending, statuses)
 
 
 class BucketArrivals(Struct):

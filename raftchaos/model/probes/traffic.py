@@ -56,7 +56,8 @@ class TrafficExpected(SpecModel):
     error_share_below: Annotated[
         Share | None,
         "Maximum share of the requests that may fail, above 0 and below 1, such as 0.01. Each request is counted "
-        "once, when it ends. At a proxy, a status of 500 or above is a failure, so 404 and 429 are not. For a load, a "
+        "once, when it ends. At a proxy, a status of 500 or above is a failure, and so are 3xx and 4xx statuses "
+        "beyond their share before the first fault. For a load, a "
         "status of 400 or above is a failure. Redis, PostgreSQL and MySQL errors that mean the server cannot serve "
         "requests, "
         "such as READONLY, are failures too. One burst of failures of up to `hiccupSeconds` is not counted.",

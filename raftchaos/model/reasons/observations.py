@@ -29,6 +29,8 @@ class FailedRequests(BaseReason, frozen=True):
     probe: str
     total: float
     failed: float
+    changed_status: str = ""
+    """The status class, such as "4xx", if most of the failures are responses that were rare before the faults."""
 
 
 class SlowRequests(BaseReason, frozen=True):
@@ -99,6 +101,17 @@ class SeenTooBriefly(BaseReason, frozen=True):
     probe: str
     healthy_ms: float
     total_ms: float
+
+
+class StatusesMayHaveChanged(BaseReason, frozen=True):
+    """Redirects or client errors were more common under the faults than before, but chance could explain that."""
+
+    probe: str
+    total: float
+    """The number of requests."""
+    additional: int
+    """The number of such responses beyond their usual share."""
+    status_class: str
 
 
 class AnswersMissing(BaseReason, frozen=True):
@@ -200,6 +213,7 @@ Observation = (
     | NoAnswerInTime
     | NoGoodAnswer
     | SeenTooBriefly
+    | StatusesMayHaveChanged
     | AnswersMissing
     | TooFewGoodAnswers
     | NotProbedYet

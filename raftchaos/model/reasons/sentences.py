@@ -138,6 +138,11 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
             return f"{_errors(errors)}; a longer step would show whether the failures last"
         case observations.SeenTooBriefly(probe, healthy_ms, total_ms):
             return f"{_quoted(probe)} was observed healthy for only {_seconds(healthy_ms)} of {_seconds(total_ms)}"
+        case observations.StatusesMayHaveChanged(probe, total, additional, status_class):
+            return (
+                f"{_grouped(additional)} more of {_grouped(total)} requests of {_quoted(probe)} got a {status_class} "
+                "status than before the faults; more traffic would show whether the faults are the cause"
+            )
         case observations.AnswersMissing(probe, gap_ms):
             if reason.errors is None:
                 return f"the results of {_quoted(probe)} are missing for {_seconds(gap_ms)}"
@@ -179,10 +184,11 @@ def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
         case observations.WrongAnswers(_, total, wrong, last_failure):
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             return f"{wrong:.0f} of {_grouped(total)} checks{of_probe} failed{example}"
-        case observations.FailedRequests(_, total, failed):
+        case observations.FailedRequests(_, total, failed, changed_status):
             if not failed:
                 return f"the requests{of_probe} got no response"
-            return f"{_grouped(failed)} of {_grouped(total)} requests{of_probe} failed"
+            detail = f" (with a {changed_status} status that they did not get before)" if changed_status else ""
+            return f"{_grouped(failed)} of {_grouped(total)} requests{of_probe} failed{detail}"
         case observations.SlowRequests(_, total, slow, limit_ms):
             return f"{_grouped(slow)} of {_grouped(total)} requests{of_probe} took longer than {_number(limit_ms)} ms"
         case observations.LowThroughput(_, per_second):

@@ -25,6 +25,7 @@ from raftchaos.core.stats.operations import OTHER_OPERATIONS, Operation, merge_o
 from raftchaos.core.stats.traffic_bucket import (
     ALL_ENDPOINTS,
     CONTROL,
+    NO_STATUS_COUNTS,
     OTHER,
     RATE_LIMITED,
     REQUEST,
@@ -32,6 +33,7 @@ from raftchaos.core.stats.traffic_bucket import (
     PendingRequests,
     RequestGroup,
     RequestTotals,
+    StatusCounts,
     TrafficBucket,
 )
 from raftchaos.core.stats.traffic_totals import TrafficTotals, status_class
@@ -41,6 +43,9 @@ from raftchaos.proxy.stats.effects import Effects
 
 CONNECTION_EVENT_TYPE: Final = "connection"
 """The event type of a connection that turned out to speak HTTP/2 or became a WebSocket."""
+_NOT_MODIFIED_STATUS: Final = 304
+_REDIRECT_STATUSES: Final = frozenset(range(300, 400)) - {_NOT_MODIFIED_STATUS}
+_CLIENT_ERROR_STATUSES: Final = range(400, 500)
 
 
 class TrafficAggregator:
@@ -148,7 +153,8 @@ class TrafficAggregator:
             _add_count(bucket, "type", CONNECTION_EVENT_TYPE, count)
             _add_count(bucket, "protocol", protocol, count)
         if requests or pending_ages:
-            totals = RequestTotals(requests, errors, latencies, PendingRequests.from_ages(pending_ages))
+            pending = PendingRequests.from_ages(pending_ages)
+            totals = RequestTotals(requests, errors, latencies, pending, _count_statuses(http_outcomes))
             # Recently removed proxies can push the number above the limit.
             if len(bucket.proxies) < limits.MAX_PROXIES:
                 bucket.proxies[name] = totals
@@ -238,6 +244,10 @@ def _add_endpoints(bucket: TrafficBucket, endpoints: Mapping[str, OutcomeCounts]
         all_latencies.merge(latencies)
         if latencies.counts:
             bucket.latencies.setdefault(name, LogHistogram()).merge(latencies)
+        statuses = _count_statuses(outcomes)
+        if any(statuses):
+            for key in (name, ALL_ENDPOINTS):
+                bucket.statuses[key] = bucket.statuses.get(key, NO_STATUS_COUNTS).plus(statuses)
     if all_latencies.counts:
         bucket.latencies[ALL_ENDPOINTS] = all_latencies
 
@@ -259,6 +269,17 @@ def _summarize(outcomes: OutcomeCounts) -> RequestGroup:
         if status:
             latencies.counts[latency_bucket] = latencies.counts.get(latency_bucket, 0) + count
     return RequestGroup(requests, errors, latencies)
+
+
+def _count_statuses(outcomes: OutcomeCounts) -> StatusCounts:
+    redirects = client_errors = 0
+    for key, count in outcomes.items():
+        status = key // STATUS_STRIDE
+        if status in _CLIENT_ERROR_STATUSES:
+            client_errors += count
+        elif status in _REDIRECT_STATUSES:
+            redirects += count
+    return StatusCounts(redirects, client_errors)
 
 
 def _add_count(bucket: TrafficBucket, dimension: str, name: str, events: int, errors: int = 0) -> None:

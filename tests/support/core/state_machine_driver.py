@@ -26,7 +26,7 @@ from raftchaos.core.fsm.task_summary import FinishedTask, decode_summary
 from raftchaos.core.planning.planner import plan
 from raftchaos.core.planning.probe_assignment import assigned_nodes
 from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.core.stats.traffic_bucket import PendingRequests
+from raftchaos.core.stats.traffic_bucket import NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.resolved import (
     ResolvedFault,
@@ -246,11 +246,13 @@ class StateMachineDriver:
         at_ms: int = 0,
         kept: int = 0,
         waiting: PendingRequests | None = None,
+        statuses: StatusCounts = NO_STATUS_COUNTS,
     ) -> TaskSample:
         """Send the leader one second of traffic from a node. If `at_ms` is 0, the current time is used."""
         counts = ((requests, failed), (kept, 0)) if source == ClientTrafficSource() else ((requests, failed),)
+        pending = waiting or PendingRequests()
         sample = TaskSample(
-            task, source, ProbeSample(at_ms or self.now_ms, counts, pending_requests=waiting or PendingRequests())
+            task, source, ProbeSample(at_ms or self.now_ms, counts, pending_requests=pending, statuses=statuses)
         )
         self.services.on_samples(self.now_ms, self.state, node, [sample])
         return sample

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 
 import pytest
@@ -10,11 +11,17 @@ from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
 from raftchaos.core.fsm.commands import PauseTask, ResumeTask
 from raftchaos.core.fsm.task_summary import FinishedTask
-from raftchaos.core.stats.traffic_bucket import PendingRequests
+from raftchaos.core.stats.traffic_bucket import PendingRequests, StatusCounts
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.observations import FailedRequests, NoGoodAnswer, OutageMaybeTooLong, OutageTooLong
+from raftchaos.model.reasons.observations import (
+    FailedRequests,
+    NoGoodAnswer,
+    OutageMaybeTooLong,
+    OutageTooLong,
+    StatusesMayHaveChanged,
+)
 from raftchaos.model.reasons.steady_state import ClientsAllFailed, DuringFaults, FaultsSurvived
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
@@ -97,6 +104,51 @@ def test_an_outage_breaks_the_service_if_it_is_clearly_longer_than_tolerated(
 ) -> None:
     result = run_task(StateMachineDriver(), 12.0, lambda second: (20, 20 if 2 <= second < 2 + outage else 0, False))
     assert (result.verdict, result.explanation.reasons[0]) == (verdict, reason)
+
+
+def run_with_statuses(
+    field: str, usual_share: float, faulty_share: float, *, rate: int = 20, seed: int = 0, change_seconds: int = 30
+) -> FinishedTask:
+    """Run a fault for 30 s, which changes the share of one field of `StatusCounts` for `change_seconds`."""
+    generator = random.Random(seed)
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", step("one", 30.0), steady_state=(client_probe(0.05),)))
+    seconds_under_fault = 0
+    while "t" in driver.state.tasks:
+        driver.now_ms += 1000
+        is_faulty = any(run.active_ms and not run.ended for run in driver.state.runs.values())
+        seconds_under_fault += is_faulty
+        share = faulty_share if is_faulty and seconds_under_fault <= change_seconds else usual_share
+        responses = sum(generator.random() < share for _ in range(rate))
+        driver.tell("t", ProbeSource(0), rate, 0, statuses=StatusCounts(**{field: responses}))
+        driver.settle()
+    return driver.result("t")
+
+
+@pytest.mark.parametrize(("field", "status_class"), [("redirects", "3xx"), ("client_errors", "4xx")])
+@pytest.mark.parametrize(("usual_share", "faulty_share"), [(0.0, 1.0), (0.0, 0.4), (0.3, 1.0)])
+def test_successes_that_become_redirects_or_client_errors_are_failures(
+    field: str, status_class: str, usual_share: float, faulty_share: float
+) -> None:
+    result = run_with_statuses(field, usual_share, faulty_share)
+    assert result.verdict == "failed"
+    assert result.explanation.reasons[0].observation.errors.changed_status == status_class
+
+
+@pytest.mark.parametrize("share", [0.02, 0.3, 0.9])
+def test_the_usual_client_errors_of_healthy_traffic_are_not_failures(share: float) -> None:
+    verdicts = [run_with_statuses("client_errors", share, share, seed=seed).verdict for seed in range(10)]
+    assert verdicts == ["passed"] * 10
+
+
+def test_a_change_of_statuses_that_a_small_baseline_cannot_prove_does_not_pass() -> None:
+    result = run_with_statuses("client_errors", 0.0, 0.15, rate=3)
+    assert result.verdict == "inconclusive"
+    assert_reason(result.explanation, StatusesMayHaveChanged)
+
+
+def test_a_short_burst_of_client_errors_is_tolerated_like_any_other() -> None:
+    assert run_with_statuses("client_errors", 0.0, 1.0, rate=5, change_seconds=4).verdict == "passed"
 
 
 def test_an_outage_begins_when_responses_stop_and_not_at_the_first_timeout() -> None:

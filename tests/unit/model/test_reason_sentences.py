@@ -61,6 +61,15 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "4 of 4 checks of 'shop' failed; a longer step would show whether the failures last",
     ),
     (observations.SeenTooBriefly("shop", 2400, 20_000), "'shop' was observed healthy for only 2.4 s of 20 s"),
+    (
+        observations.OutageTooLong(observations.FailedRequests("shop", 60, 50, "4xx"), 12_400),
+        "'shop' was failing for 12 s: 50 of 60 requests failed (with a 4xx status that they did not get before)",
+    ),
+    (
+        observations.StatusesMayHaveChanged("shop", 100, 12, "3xx"),
+        "12 more of 100 requests of 'shop' got a 3xx status than before the faults; more traffic would show whether "
+        "the faults are the cause",
+    ),
     (observations.AnswersMissing("shop", 5000), "the results of 'shop' are missing for 5 s"),
     (
         observations.AnswersMissing("shop", 5000, WRONG_ANSWERS),

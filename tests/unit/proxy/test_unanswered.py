@@ -10,7 +10,13 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, decode_totals
+from raftchaos.core.stats.traffic_bucket import (
+    PendingRequests,
+    RequestTotals,
+    StatusCounts,
+    TrafficBucket,
+    decode_totals,
+)
 from raftchaos.proxy.engine.commands import UPSTREAM
 from tests.support.protocols.grpc_wire import GrpcDriver
 from tests.support.proxy.engine_driver import EngineDriver, fault
@@ -31,6 +37,17 @@ def request_counts(bucket: TrafficBucket) -> tuple[int, int, int]:
     """Return the numbers of all, failed and answered requests."""
     totals = decode_totals(bucket.encode())
     return totals.requests, totals.errors, totals.answered
+
+
+def test_redirects_and_client_errors_are_counted_by_proxy_and_endpoint() -> None:
+    driver = EngineDriver()
+    for status in (200, 302, 304, 401, 404, 503):
+        driver.client(REQUEST)
+        driver.service(b"HTTP/1.1 %d Any\r\nContent-Length: 0\r\n\r\n" % status)
+    bucket = next_bucket(driver)
+    (proxy,) = bucket.proxies
+    for selection in ({}, {"endpoint": "GET /a"}, {"proxy": proxy}):
+        assert decode_totals(bucket.encode(), **selection).statuses == StatusCounts(redirects=1, client_errors=2)
 
 
 def test_the_oldest_open_request_is_reported_with_its_age() -> None:
