@@ -96,7 +96,7 @@ class Notifier:
         if proxy := _proxy_for(self._url):
             request["proxyUrl"] = proxy
         failure = await self._run_probe(
-            ResolvedProbe(self.name, "http", request, {}, timeout_seconds=limits.NOTICE_TIMEOUT)
+            ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=limits.NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
             failure = replace(failure, redirect=HIDDEN)  # The redirect may reveal the receiver's secret URL.

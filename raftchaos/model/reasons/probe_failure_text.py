@@ -10,6 +10,7 @@ from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure,
 
 _SIMPLIFY_ADVICE: Final = "use a simpler expression or a shorter response"
 _PAGINATION_ADVICE: Final = "the response is paginated; put {record} in the URL to read each record separately"
+_NO_MEDIA_TYPE: Final = "no content type"
 _PENDING_OPERATIONS: Final[Mapping[PendingOperation, str]] = {
     "secret": "still reading a secret",
     "certificates": "still reading its certificates",
@@ -64,6 +65,16 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return f"the response took {failure.elapsed_ms:.0f} ms, expected less than {failure.limit_ms:g} ms"
         case probe_failures.UnexpectedStatus():
             return _describe_status(failure)
+        case probe_failures.RedirectChanged():
+            before = f"a redirect to {' or '.join(failure.baseline)}" if failure.baseline else "no redirect"
+            return f"got status {failure.status} to {failure.actual}; before the fault: {before}"
+        case probe_failures.MediaTypeChanged():
+            before = " or ".join(media_type or _NO_MEDIA_TYPE for media_type in failure.baseline)
+            return f"got {failure.actual or _NO_MEDIA_TYPE}; before the fault: {before}"
+        case probe_failures.IncompleteBody():
+            return _describe_incomplete_body(failure)
+        case probe_failures.ErrorInResponse():
+            return f"got status {failure.status} with {failure.indicator}; before the fault, no response had an error"
         case probe_failures.HeaderMismatch():
             actual = " and ".join(f'"{value}"' for value in failure.actual) or "no such header"
             return f"found {actual}, expected {failure.name}: {' or '.join(failure.expected)}"
@@ -199,8 +210,23 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
 def _describe_status(failure: probe_failures.UnexpectedStatus) -> str:
     actual = f"status {failure.actual}"
     if failure.redirect is not None:
-        actual += f' and a redirect to "{failure.redirect}", which is not followed'
-    return f"got {actual}, expected {' or '.join(failure.expected)}"
+        actual += f" to {failure.redirect}"
+    if failure.baseline:
+        return f"got {actual}; before the fault: {' or '.join(failure.baseline)}"
+    advice = "" if failure.redirect is None else " (redirects are not followed; set expect.status to accept one)"
+    return f"got {actual}, expected {' or '.join(failure.expected)}{advice}"
+
+
+def _describe_incomplete_body(failure: probe_failures.IncompleteBody) -> str:
+    match failure.problem:
+        case "empty":
+            return "the body is empty; before the fault, it never was"
+        case "invalidJson":
+            return "the body is not valid JSON; before the fault, it always was"
+        case "missingEnd":
+            return f"the response is incomplete; before the fault, it always ended with {failure.end_marker}"
+        case "prefix":
+            return "the body is only the beginning of the text that was always returned before the fault"
 
 
 def _describe_range(failure: probe_failures.CountOutOfRange) -> str:

@@ -192,7 +192,40 @@ class UnexpectedStatus(ServiceFailure, frozen=True, tag="unexpectedStatus"):
     actual: Count
     expected: FailureTexts
     redirect: FailureText | None = None
-    """An excerpt of the Location header. Probes do not follow redirects."""
+    """The target of a redirect, without identifiers and query. Redirects are not followed."""
+    baseline: FailureTexts = ()
+    """The statuses before the first fault, if `expected` was derived from them rather than stated by the user."""
+
+
+class RedirectChanged(ServiceFailure, frozen=True, tag="redirectChanged"):
+    """A redirect leads elsewhere than the redirects before the first fault (`baseline`)."""
+
+    status: Count
+    actual: FailureText
+    baseline: FailureTexts
+
+
+class MediaTypeChanged(ServiceFailure, frozen=True, tag="mediaTypeChanged"):
+    """The media type differs from those before the first fault (`baseline`). An empty string means that none is set."""
+
+    actual: FailureText
+    baseline: FailureTexts
+
+
+class IncompleteBody(ServiceFailure, frozen=True, tag="incompleteBody"):
+    """The body lacks something that all bodies had before the first fault."""
+
+    problem: Literal["empty", "invalidJson", "missingEnd", "prefix"]
+    end_marker: FailureText = ""
+    """For `missingEnd`, the closing tag or the final event that is missing."""
+
+
+class ErrorInResponse(ServiceFailure, frozen=True, tag="errorInResponse"):
+    """The status is acceptable, but the response reports an error, which none did before the first fault."""
+
+    status: Count
+    indicator: FailureText
+    """The JSON field, event or query parameter that reports the error."""
 
 
 class HeaderMismatch(ServiceFailure, frozen=True, tag="headerMismatch"):
@@ -237,6 +270,22 @@ class JsonValueMismatch(ServiceFailure, frozen=True, tag="jsonValueMismatch"):
     path: FailureText
     actual: FailureText
     expected: FailureText
+
+
+ResponseFailure = (
+    UnexpectedStatus
+    | RedirectChanged
+    | MediaTypeChanged
+    | IncompleteBody
+    | ErrorInResponse
+    | HeaderMismatch
+    | TextNotFound
+    | PatternNotMatched
+    | InvalidJsonBody
+    | JsonPathNotFound
+    | JsonValueMismatch
+)
+"""A way in which an HTTP response can differ from the user's expectation or from the baseline."""
 
 
 class UnexpectedExitCode(ServiceFailure, frozen=True, tag="unexpectedExitCode"):
@@ -596,13 +645,7 @@ ProbeFailure = (
     ResponseTimeout
     | NetworkFailure
     | SlowResponse
-    | UnexpectedStatus
-    | HeaderMismatch
-    | TextNotFound
-    | PatternNotMatched
-    | InvalidJsonBody
-    | JsonPathNotFound
-    | JsonValueMismatch
+    | ResponseFailure
     | UnexpectedExitCode
     | CountOutOfRange
     | FileMissing

@@ -35,7 +35,24 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.UnexpectedStatus(502, ("2xx", "404")), "got status 502, expected 2xx or 404"),
     (
         probe_failures.UnexpectedStatus(302, ("200",), redirect="/login"),
-        'got status 302 and a redirect to "/login", which is not followed, expected 200',
+        "got status 302 to /login, expected 200 (redirects are not followed; set expect.status to accept one)",
+    ),
+    (
+        probe_failures.UnexpectedStatus(302, ("2xx",), redirect="/login", baseline=("200",)),
+        "got status 302 to /login; before the fault: 200",
+    ),
+    (
+        probe_failures.RedirectChanged(302, "/login", ("/orders/{id}",)),
+        "got status 302 to /login; before the fault: a redirect to /orders/{id}",
+    ),
+    (probe_failures.MediaTypeChanged("text/html", ("",)), "got text/html; before the fault: no content type"),
+    (
+        probe_failures.IncompleteBody("missingEnd", "[DONE]"),
+        "the response is incomplete; before the fault, it always ended with [DONE]",
+    ),
+    (
+        probe_failures.ErrorInResponse(200, '"errors"'),
+        'got status 200 with "errors"; before the fault, no response had an error',
     ),
     (
         probe_failures.HeaderMismatch("Server", (), ("nginx*", "envoy")),

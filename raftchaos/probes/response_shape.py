@@ -1,0 +1,303 @@
+"""Derives the shape of an HTTP response, and compares a response with the shape of earlier ones.
+
+A *shape* holds the properties that good responses have in common (see `raftchaos.model.state.response_shapes`). It
+ignores content, so a fallback page or a shorter list has the same shape as the usual response. A redirect to a login
+page, an error message or half a response does not.
+
+All functions are pure, and their time is linear in the size of the response.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import zlib
+from typing import Final
+
+import msgspec
+
+from raftchaos.model.state.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
+from raftchaos.model.state.response_shapes import (
+    MAX_FINGERPRINT_LENGTH,
+    MAX_LABEL_LENGTH,
+    BodyShape,
+    ResponseShape,
+    matches_label,
+)
+from raftchaos.probes.response import HttpResponse
+
+REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
+
+_URL_PARTS: Final = re.compile(r"(?:(?:[A-Za-z]+:)?//(?:[^/?#@]*@)?(?P<host>[^/?#:]*)[^/?#]*)?(?P<path>[^?#]*)")
+_WORD_SEGMENT: Final = re.compile(r"(?:[A-Za-z][a-z]{0,15}(?:[-_.][a-z]{1,16}){0,2})?")
+"""A path segment that a programmer has written, such as `sign_in`. Any other is taken for an identifier or a token."""
+_WORD_HOST: Final = re.compile(r"[a-z.-]+")
+_ID_PLACEHOLDER: Final = "{id}"
+_ERROR_PARAMETER: Final = re.compile(r"[?&](errors?)(?:$|&|=(?!$|&|0|false))")
+_LOGIN_PATH: Final = re.compile(
+    r"(?:^|[/._-])(?:log[-_]?[io]n|sign[-_]?in|sso|authorize|authenticate)(?:$|[/._-])|/(?:auth|sessions?/new)/?$",
+    re.IGNORECASE,
+)
+
+_MEDIA_TYPE: Final = re.compile(r"[a-z0-9.+-]+/[a-z0-9.+-]+")
+_EVENT_STREAM_TYPE: Final = "text/event-stream"
+_JSON_LINES_TYPES: Final = ("ndjson", "jsonl", "jsonlines", "json-seq", "stream+json")
+_MARKUP_TYPES: Final = ("html", "xml")
+_HTML_END: Final = "</html>"
+_HTML_TAIL_LENGTH: Final = 16_384
+"""How much of a page's end is searched for its closing tag. Scripts and comments often follow the tag."""
+
+_ERROR_FIELDS: Final = ("error", "errors")
+_SUCCESS_FIELDS: Final = ("success", "ok")
+_ERROR_STATUS_VALUES: Final = (b'"error"', b'"fail"')
+"""The values of the field `status` that report an error in the JSend convention."""
+_EMPTY_JSON_VALUE: Final = re.compile(rb'null|false|0|""|\[\s*\]|\{\s*\}')
+_JSON_VALUE: Final = msgspec.json.Decoder(msgspec.Raw)
+_JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
+
+_FINAL_EVENTS: Final = 3
+"""The number of events at a stream's end among which its final event is sought. Statistics or pings may follow it."""
+_EVENT_NAME: Final = re.compile(r"^event: ?([A-Za-z_.-]{1,40})$", re.MULTILINE)
+_EVENT_DATA: Final = re.compile(r"^data: ?(.*)$", re.MULTILINE)
+_END_WORD: Final = r"(?:done|end|eof|stop|finish(?:ed)?|final|completed?)"
+_END_SENTINEL: Final = re.compile(rf"\[{_END_WORD}\]|(?-i:DONE|END|EOF)", re.IGNORECASE)
+_END_FIELD: Final = re.compile(
+    rf'"{_END_WORD}"\s*:\s*true|"(?:type|event)"\s*:\s*"(?:[a-z]{{1,20}}[._-])?{_END_WORD}"|"finish_?reason"(?=\s*:\s*")',
+    re.IGNORECASE,
+)
+"""The ways in which a JSON event says that it is the last one."""
+_ERROR_EVENT: Final = "event: error"
+
+_MIN_CONSTANT_RESPONSES: Final = 3
+"""The number of identical bodies after which a body counts as constant."""
+_MIN_PREFIX_CHECKSUMS: Final = 6
+"""The number of checksums that must match in a prefix. Another text matches them with probability 1 in 4,096."""
+_CHECKSUM_MASK: Final = 0b11
+
+
+def shape_of(response: HttpResponse) -> ResponseShape:
+    """Return the shape of a single response."""
+    reports_error = bool(error_indicator(response))
+    target = redirect_target(response)
+    if target is not None:
+        return ResponseShape((response.status,), redirects=(target,), reports_error=reports_error)
+    return ResponseShape((response.status,), body=_body_shape(response), reports_error=reports_error)
+
+
+def _body_shape(response: HttpResponse) -> BodyShape:
+    media_type = _media_type(response)
+    if not response.is_complete:
+        return BodyShape((media_type,), has_content=True)
+    is_json = _is_json(response)
+    end_marker = _end_marker(response)
+    # Structured text is not compared by its prefix: a page with less content is whole if it has its end.
+    is_plain_text = not (is_json or end_marker or media_type.endswith(_MARKUP_TYPES + _JSON_LINES_TYPES))
+    plain_text = response.text.encode() if is_plain_text else b""
+    return BodyShape(
+        (media_type,),
+        has_content=bool(response.text.strip()),
+        is_json=is_json,
+        end_marker=end_marker,
+        length=len(plain_text),
+        fingerprint=_fingerprint(plain_text, len(plain_text)),
+        ends_with_newline=plain_text.endswith(b"\n"),
+    )
+
+
+# ---- Redirects
+
+
+def redirect_target(response: HttpResponse) -> str | None:
+    """Return the target of a redirect without the parts that vary or may be secret, or None for any other response.
+
+    For example, `/orders/17/?token=x` becomes `/orders/{id}`. A host is kept only if its name has no digits, because
+    addresses and numbered hosts differ between the replicas of a service.
+    """
+    if response.status not in REDIRECT_STATUSES or "Location" not in response.headers:
+        return None
+    host, path = _split_location(response)
+    segments = (segment if _WORD_SEGMENT.fullmatch(segment) else _ID_PLACEHOLDER for segment in path.split("/"))
+    template = "/".join(segments).rstrip("/") or "/"
+    if _WORD_HOST.fullmatch(host):
+        template = host + template
+    return template[:MAX_LABEL_LENGTH]
+
+
+def redirects_to_login(response: HttpResponse) -> bool:
+    """Return whether the target of a redirect is named like a login page."""
+    _, path = _split_location(response)
+    return _LOGIN_PATH.search(path) is not None
+
+
+def _split_location(response: HttpResponse) -> tuple[str, str]:
+    """Return the host (empty if there is none) and the path of the Location header."""
+    parts = _URL_PARTS.match(response.headers.get("Location", ""))
+    assert parts is not None, "every part of the pattern is optional"
+    return (parts["host"] or "").lower(), parts["path"]
+
+
+# ---- Media types and errors
+
+
+def _media_type(response: HttpResponse) -> str:
+    media_type = _MEDIA_TYPE.match(response.headers.get("Content-Type", "").lower())
+    return media_type[0][:MAX_LABEL_LENGTH] if media_type else ""
+
+
+def compare_media_type(baseline: BodyShape, response: HttpResponse) -> MediaTypeChanged | None:
+    """Check that a response has one of the media types of the baseline."""
+    media_type = _media_type(response)
+    if matches_label(baseline.media_types, media_type):
+        return None
+    return MediaTypeChanged(media_type, baseline.media_types)
+
+
+def error_indicator(response: HttpResponse) -> ErrorInResponse | None:
+    """Return how a response reports an error apart from its status, or None if it does not.
+
+    The indicators are conventional fields at the top level of a JSON body, an error event at the end of a stream, and
+    an `error` parameter in the target of a redirect.
+    """
+    if response.status in REDIRECT_STATUSES:
+        parameter = _ERROR_PARAMETER.search(response.headers.get("Location", ""))
+        return ErrorInResponse(response.status, f"?{parameter[1]}") if parameter else None
+    events = _events(response)
+    indicators = map(_event_error, events[-_FINAL_EVENTS:]) if events else [_json_error(response.text)]
+    indicator = next(filter(None, indicators), None)
+    return ErrorInResponse(response.status, indicator) if indicator else None
+
+
+def _event_error(event: str) -> str | None:
+    return _ERROR_EVENT if _event_name(event) == _ERROR_EVENT else _json_error(_event_data(event))
+
+
+def _json_error(text: str) -> str | None:
+    """Return the field with which a JSON object reports an error, or None."""
+    try:
+        fields = _JSON_OBJECT.decode(text)
+    except (ValueError, RecursionError):
+        return None  # The text is not a JSON object, so it has no fields.
+    for name in _ERROR_FIELDS:
+        if name in fields and not _EMPTY_JSON_VALUE.fullmatch(bytes(fields[name])):
+            return f'"{name}"'
+    for name in _SUCCESS_FIELDS:
+        if name in fields and bytes(fields[name]) == b"false":
+            return f'"{name}": false'
+    if "status" in fields and bytes(fields["status"]) in _ERROR_STATUS_VALUES:
+        return f'"status": {bytes(fields["status"]).decode()}'
+    return None
+
+
+# ---- Completeness
+
+
+def compare_structure(baseline: BodyShape, response: HttpResponse) -> IncompleteBody | None:
+    """Check that a body is valid JSON and has its end marker, if all bodies of the baseline did.
+
+    A body that was too large to read is not checked.
+    """
+    if not response.is_complete:
+        return None
+    if baseline.is_json and not _is_json(response):
+        return IncompleteBody("invalidJson")
+    if baseline.end_marker and baseline.end_marker not in _end_markers(response):
+        return IncompleteBody("missingEnd", baseline.end_marker)
+    return None
+
+
+def compare_length(baseline: ResponseShape, response: HttpResponse) -> IncompleteBody | None:
+    """Check that a body is neither unusually empty, nor only the beginning of a text that used to be constant."""
+    body = baseline.body
+    if body is None or not response.is_complete:
+        return None
+    if body.has_content and not response.text.strip():
+        return IncompleteBody("empty")
+    if baseline.count < _MIN_CONSTANT_RESPONSES or len(response.text) >= body.length:
+        return None
+    text = response.text.encode()
+    # A text that still ends with a line break is more likely a list with fewer entries.
+    if len(text) >= body.length or (body.ends_with_newline and text.endswith(b"\n")):
+        return None
+    fingerprint = _fingerprint(text, body.length)
+    is_prefix = len(fingerprint) >= _MIN_PREFIX_CHECKSUMS and body.fingerprint.startswith(fingerprint)
+    return IncompleteBody("prefix") if is_prefix else None
+
+
+def _fingerprint(text: bytes, full_length: int) -> str:
+    """Return two bits of a running checksum at evenly spaced positions of a text, as one digit per position.
+
+    The fingerprint of a prefix is a prefix of the fingerprint, so a prefix can be recognized without storing the text.
+
+    Args:
+        full_length: The length of the whole text, which determines the spacing.
+    """
+    stride = max(1, math.ceil(full_length / MAX_FINGERPRINT_LENGTH))
+    checksum = 0
+    digits = []
+    for end in range(stride, len(text) + 1, stride):
+        checksum = zlib.crc32(text[end - stride : end], checksum)
+        digits.append(str(checksum & _CHECKSUM_MASK))
+    return "".join(digits)
+
+
+def _is_json(response: HttpResponse) -> bool:
+    """Return whether a body is JSON. A bare number or string counts only if the media type says so."""
+    if not (_media_type(response).endswith("json") or response.text.lstrip().startswith(("{", "["))):
+        return False
+    if _media_type(response).endswith(_JSON_LINES_TYPES):
+        return False  # A stream with a single event would be valid JSON, although the next stream need not be.
+    try:
+        _JSON_VALUE.decode(response.text)
+    except (ValueError, RecursionError):
+        return False
+    return True
+
+
+def _end_marker(response: HttpResponse) -> str:
+    """Return the marker that shows that a body is complete, or an empty string if it has none."""
+    events = _events(response)
+    # What the first of several events also has is a property of ordinary events.
+    ordinary_markers = _event_markers(events[:1]) if len(events) > 1 else []
+    return next((marker for marker in _end_markers(response) if marker not in ordinary_markers), "")
+
+
+def _end_markers(response: HttpResponse) -> list[str]:
+    """Return the possible markers near the end of a body, the most telling one first."""
+    if events := _events(response):
+        return _event_markers(events[-_FINAL_EVENTS:])
+    return [_HTML_END] if _HTML_END in response.text[-_HTML_TAIL_LENGTH:].lower() else []
+
+
+def _event_markers(events: list[str]) -> list[str]:
+    """Return the explicit end markers of some events, and then their names. Later events come first."""
+    explicit_ends = [_explicit_end(_event_data(event)) for event in reversed(events)]
+    names = [_event_name(event) for event in reversed(events)]
+    return [marker for marker in explicit_ends + names if marker]
+
+
+def _explicit_end(data: str) -> str:
+    """Return the part of an event's data that announces the end of the stream, or an empty string."""
+    marker = _END_SENTINEL.fullmatch(data) or _END_FIELD.search(data)
+    return "" if marker is None or not marker[0].isascii() else "".join(marker[0].split())
+
+
+def _events(response: HttpResponse) -> list[str]:
+    """Split a stream of server-sent events or JSON lines into its events. Any other body has none."""
+    media_type = _media_type(response)
+    if media_type.endswith(_JSON_LINES_TYPES):
+        return [line for line in response.text.split("\n") if line.strip()]
+    if media_type != _EVENT_STREAM_TYPE:
+        return []
+    blocks = response.text.replace("\r\n", "\n").split("\n\n")
+    return [block for block in blocks if "data:" in block or "event:" in block]
+
+
+def _event_name(event: str) -> str:
+    """Return the line that names a server-sent event, or an empty string."""
+    name = _EVENT_NAME.search(event)
+    return f"event: {name[1]}" if name else ""
+
+
+def _event_data(event: str) -> str:
+    """Return the data of a server-sent event. A JSON line is its own data."""
+    return "\n".join(_EVENT_DATA.findall(event)).strip() or event
