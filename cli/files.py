@@ -1,7 +1,8 @@
 """Reading and validating experiment files, and writing report files.
 
 All input files are validated before any of them is used. A *document* is one YAML or JSON object in such a file: an
-experiment, or a *scenario* (a named combination of faults). A *peer* is a raftchaos server.
+experiment, a *scenario* (a named combination of faults), or an *application* (the address, login and requests of the
+system under test). A *peer* is a raftchaos server.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ import click
 from raftchaos import limits
 from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
-from raftchaos.files import read_bytes
+from raftchaos.files import read_bytes, read_regular_file
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 from raftchaos.report import format_for_path, render_reports
 
@@ -43,12 +44,20 @@ SET_OPTION = click.option(
     help="Override a variable of the experiment: as text if its default is text, otherwise as JSON; repeatable.",
 )
 
+APPLICATION_OPTION = click.option(
+    "--application",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Probe the requests of this Application, instead of the experiments' own application or a scenario's url.",
+)
+
 
 def read_documents(
     files: Sequence[Path],
     settings: Sequence[str] = (),
     *,
     environment: bool = True,
+    application: Path | None = None,
 ) -> list[Document]:
     """Read the documents of all files and validate them together.
 
@@ -57,19 +66,21 @@ def read_documents(
         settings: Values for the documents' variables, as `NAME=VALUE`.
         environment: Whether the documents' variables may take their values from environment variables. Those named
             `RAFTCHAOS_*` are always excluded, because they hold credentials.
+        application: The file with the application that all experiments use, whichever one they name.
 
     Raises:
         UsageError: Some files cannot be read, or a setting matches no variable. The message lists all unreadable files.
         InvalidDocument: The documents are invalid. The error lists the problems of all files.
     """
-    from raftchaos.model.loader import load_files
+    from raftchaos.model.loader import ApplicationFiles, load_files
     from raftchaos.model.spec.variables import VariableOverrides
 
     readable_names = [name for name in os.environ if environment and not name.startswith("RAFTCHAOS_")]
     overrides = VariableOverrides(_parse_settings(settings), {name: os.environ[name] for name in readable_names})
     texts = read_texts(files)
+    application_files = ApplicationFiles(_read_application, None if application is None else str(application))
     try:
-        documents = load_files(texts, overrides)
+        documents = load_files(texts, overrides, application_files)
     except InvalidDocument:
         _reject_peer_config(texts)
         # A document may use a fault type from a plugin package. Loading plugins is slow, so they are loaded only after
@@ -77,7 +88,7 @@ def read_documents(
         from raftchaos.faults.plugins import packages
 
         packages.load()
-        documents = load_files(texts, overrides)
+        documents = load_files(texts, overrides, application_files)
     variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
     for name in overrides.settings.keys() - variable_names:
         from raftchaos.model.schema.errors import spelling_hint
@@ -87,6 +98,21 @@ def read_documents(
         )
     _warn_about_weak_probes(documents)
     return documents
+
+
+def _read_application(file: str) -> bytes:
+    """Read the file that an experiment names as its application, or raise `UsageError`.
+
+    The experiment may be untrusted. Files that are not raftchaos documents are therefore rejected unparsed, so that no
+    error message quotes them.
+    """
+    try:
+        text = read_regular_file(Path(file), limits.MAX_DOCUMENT_BYTES + 1)
+    except (OSError, ValueError) as error:  # A null character in the path raises ValueError.
+        raise UsageError(f"{file} cannot be read ({getattr(error, 'strerror', None) or error})") from None
+    if _API_GROUP_MARKER not in text:
+        raise UsageError(f"{file} is not a raftchaos document")
+    return text
 
 
 def _warn_about_weak_probes(documents: Iterable[Document]) -> None:

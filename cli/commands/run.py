@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING
 import click
 
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, scenarios_of
+from raftchaos.cli.files import (
+    APPLICATION_OPTION,
+    FILES_ARGUMENT,
+    SET_OPTION,
+    experiments_of,
+    read_documents,
+    scenarios_of,
+)
 from raftchaos.cli.local_peer import ensure_peer
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
@@ -37,6 +44,7 @@ With several tasks, the command returns the worst of their codes.
 @click.command("run")
 @FILES_ARGUMENT
 @SET_OPTION
+@APPLICATION_OPTION
 @click.option("--wait", is_flag=True, help="Follow the tasks until they end; the exit code is their outcome.")
 @click.option("--timeout", type=duration_seconds, metavar="TIME", help="With --wait: cancel a task that takes longer.")
 @click.option("--keep-running", is_flag=True, help="With --wait: leave the tasks running after Ctrl-C or --timeout.")
@@ -60,6 +68,7 @@ With several tasks, the command returns the worst of their codes.
 def command(
     files: tuple[Path, ...],
     settings: tuple[str, ...],
+    application: Path | None,
     wait: bool,
     timeout: float | None,
     keep_running: bool,
@@ -84,8 +93,9 @@ def command(
       raftchaos run experiment.yaml scenarios.yaml --wait --timeout 600
       raftchaos run experiment.yaml --report report.html --report junit.xml
       raftchaos run chaos --report junit.xml
+      raftchaos scenario show flapping | raftchaos run - --application chaos/application.yaml --wait
     """
-    documents = read_documents(files, settings)
+    documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
     if not experiments:
         raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
@@ -95,7 +105,10 @@ def command(
         f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer" if scheduled_experiments else ""
     )
     _print_exploration_costs(documents)
-    peers = ensure_peer(peers, files, no_start_reason=reason_not_to_start_peer)
+    # The peer of the application's project holds the secrets that the application refers to.
+    peers = ensure_peer(
+        peers, files if application is None else [application], no_start_reason=reason_not_to_start_peer
+    )
     from raftchaos.cli.runner import cancel_on_signal
 
     if dry_run:

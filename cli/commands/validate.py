@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.files import FILES_ARGUMENT, SET_OPTION, read_documents
+from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, read_documents
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
 
@@ -14,8 +14,9 @@ from raftchaos.cli.views.output import escape, show
 @click.command("validate")
 @FILES_ARGUMENT
 @SET_OPTION
+@APPLICATION_OPTION
 @output_option
-def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> None:
+def command(files: tuple[Path, ...], settings: tuple[str, ...], application: Path | None, output: str) -> None:
     """Check FILES without a cluster, and list every problem with its line number.
 
     Steps may use the scenarios of any of the files. `-` reads standard input. This command is safe for untrusted files:
@@ -28,7 +29,7 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], output: str) -> 
     from raftchaos.model.explore.sequential import describe_exploration_cost
     from raftchaos.model.loader import resolve
 
-    documents = read_documents(files, settings, environment=False)
+    documents = read_documents(files, settings, environment=False, application=application)
     exploration_costs = [escape(cost) for cost in map(describe_exploration_cost, resolve(documents)) if cost]
     summaries = [
         {"file": document.origin.file, "kind": document.kind, "name": document.name, "valid": True}

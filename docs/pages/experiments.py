@@ -9,6 +9,7 @@ from raftchaos.model.catalog_text import render_field_table
 from raftchaos.model.explore.spec import Explore, ExploreFault
 from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
 from raftchaos.model.schema.base import SpecModel, document_fields
+from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
 from raftchaos.model.spec.assertions import Assertion
 from raftchaos.model.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
 from raftchaos.model.spec.hooks import Hook
@@ -525,6 +526,43 @@ spec:
   steps: [{name: bad, scenario: bad-day, parameters: {latencyMs: 900}}]
 """,
     ),
+    _Section(
+        "Application",
+        "The application under test, described once for all experiments of a project. `raftchaos init` writes it to "
+        "`chaos/application.yaml`. An experiment names that file, relative to its own, as in "
+        "`application: ../application.yaml`, and can then use its requests:\n\n"
+        "| in the experiment | effect |\n|---|---|\n"
+        "| no `steadyState` | one `http` probe for each request |\n"
+        "| `steadyState: [{request: issues}]` | a probe of that request; further fields, such as `expect`, take "
+        "precedence over the application's |\n"
+        '| `steadyState: [{request: "*", during: [before, after]}]` | such a probe for each request |\n'
+        "| `load: [{request: issues, requestsPerSecond: 20}]` | a load that sends that request |\n\n"
+        "`raftchaos run FILE --application OTHER` uses another application, for example that of a staging system. In "
+        "a built-in scenario, this option replaces the variable `url`: its probes check every request, and its loads "
+        "send the first one.\n\n"
+        "`raftchaos run` and `raftchaos validate` copy the requests into the experiment, so a schedule does not follow "
+        "later changes of the application. The API, the console, the MCP server and the Kubernetes operator read no "
+        "files, and refuse an experiment with such references. [Probes](probes.md) describes `login`, `sequence` and "
+        "`valueFrom`.",
+        ApplicationSpec,
+        """\
+apiVersion: raftchaos.io/v1
+kind: Application
+metadata: {name: shop}
+spec:
+  baseUrl: http://127.0.0.1:3000
+  login:
+    - {path: /login, capture: {csrf: {formField: _csrf}}}
+    - {path: /login, method: POST, form: {_csrf: "${csrf}", user: alice, password: {valueFrom: password}}}
+  requests:
+    - {name: orders, path: /orders, expect: {belowMs: 1000}}
+    - name: checkout
+      sequence:
+        - {path: /api/carts, method: POST, capture: {cart: {jsonPath: $.id}}}
+        - {path: "/api/carts/${cart}/checkout", method: POST}
+""",
+    ),
+    _Section("Application: requests", "One request of an application, or a sequence of them.", ApplicationRequest, ""),
     _Section("metadata", "The name of a document.", Metadata, ""),
 )
 

@@ -1,7 +1,8 @@
 """The entry points that parse and validate documents, and resolve them into experiments.
 
 A *document* is an experiment (`ChaosOrchestration`) or a *scenario* (`ChaosScenario`), a named group of faults that
-steps can refer to. To *resolve* an experiment is to look up its scenarios and fill in its defaults.
+steps can refer to, or an *application*, whose requests are copied into the experiments that refer to its file.
+To *resolve* an experiment is to look up its scenarios and fill in its defaults.
 
 This module reads no files. Callers should call `check_size` before reading a file, so that a huge file is never loaded.
 Every `InvalidDocument` that is raised here lists all problems at once, each with its file, field path and line.
@@ -9,13 +10,15 @@ Every `InvalidDocument` that is raised here lists all problems at once, each wit
 
 from __future__ import annotations
 
+import posixpath
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.errors import UsageError
 from raftchaos.model.schema.errors import (
     ROOT_PATH_TEXT,
     Origin,
@@ -26,16 +29,24 @@ from raftchaos.model.schema.errors import (
     invalid_document_error,
 )
 from raftchaos.model.schema.violations import InvalidSyntax, InvalidValue, MissingField, NotAChoice, SizeLimitExceeded
-from raftchaos.model.schema.yaml_loader import read_yaml
+from raftchaos.model.schema.yaml_loader import RawDocument, read_yaml
 from raftchaos.model.spec.documents import ChaosOrchestration
 from raftchaos.model.spec.schedule import ScheduleSpec
 from raftchaos.model.spec.variables import FROM_ENVIRONMENT_KEY, VariableOverrides, apply_overrides
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.model.validation.application import (
+    expand_references,
+    experiment_spec,
+    referenced_file,
+    without_references,
+)
 from raftchaos.model.validation.document import Document, check_structure, resolve_documents
+from raftchaos.model.validation.steps import nested_experiment_names
 
 __all__ = [
+    "ApplicationFiles",
     "Document",
     "check_size",
     "load_documents",
@@ -53,6 +64,15 @@ _ENVIRONMENT_REFERENCE: Final = rf"{FROM_ENVIRONMENT_KEY}\W+(\w+)"
 """The pattern for `fromEnvironment: NAME` in a document's text. Its group captures the variable's name."""
 
 
+class ApplicationFiles(NamedTuple):
+    """The loader's access to the files that experiments name in `spec.application`."""
+
+    read: Callable[[str], str | bytes]
+    """A function that returns the content of a file, or raises `UsageError`."""
+    override: str | None = None
+    """The file that all experiments use, whichever file they name. This is the value of `--application`."""
+
+
 def check_size(size: int, source: str) -> None:
     """Raise `InvalidDocument` if a file of `size` bytes is too large to be a document."""
     if size > limits.MAX_DOCUMENT_BYTES:
@@ -67,20 +87,23 @@ def load_documents(text: str | bytes, source: str) -> list[Document]:
 
 
 def load_files(
-    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides = _NO_OVERRIDES
+    files: Iterable[tuple[str, str | bytes]],
+    overrides: VariableOverrides = _NO_OVERRIDES,
+    application_files: ApplicationFiles | None = None,
 ) -> list[Document]:
     """Load and validate the documents of several files, whose steps can refer to each other's scenarios.
 
     Args:
         files: The name and content of each file.
         overrides: The user's values for the documents' variables.
+        application_files: The access to applications. Without it, a reference to an application is a problem.
 
     Raises:
         InvalidDocument: Any file has a problem. The error names environment variables, but never shows their values.
     """
     files = list(files)
     problems = Problems()
-    documents = _load_and_validate(files, overrides, problems)
+    documents = _load_and_validate(files, overrides, application_files, problems)
     if problems.recorded and overrides.environment:
         # Environment variables may hold secrets, so error messages must not reveal their values. Load the files again
         # with a placeholder for each value. A problem that differs between the two loads depends on a real value, and
@@ -89,6 +112,7 @@ def load_files(
         _load_and_validate(
             files,
             VariableOverrides(overrides.settings, {name: f"${name}" for name in overrides.environment}),
+            application_files,
             problems_with_placeholders,
         )
         referenced_variables = {name for _, text in files for name in re.findall(_ENVIRONMENT_REFERENCE, str(text))}
@@ -106,29 +130,94 @@ def load_files(
 
 
 def _load_and_validate(
-    files: Iterable[tuple[str, str | bytes]], overrides: VariableOverrides, problems: Problems
+    files: Sequence[tuple[str, str | bytes]],
+    overrides: VariableOverrides,
+    application_files: ApplicationFiles | None,
+    problems: Problems,
 ) -> list[Document]:
-    documents: list[Document] = []
-    for source, text in files:
-        check_size(len(text), source)
-        decoded = _decode_text(text, source, problems)
-        if decoded is None:
-            continue
-        check_size(len(decoded.encode(errors="replace")), source)
-        problem_count = len(problems.recorded)
-        raw_documents = read_yaml(decoded, source, problems)
-        if not raw_documents and len(problems.recorded) == problem_count:
-            origin = Origin(source, {(): 1})
-            problems.add(
-                origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec")
-            )
-        checked_documents = (
-            check_structure(apply_overrides(raw_document.data, overrides), raw_document.origin, problems)
-            for raw_document in raw_documents
-        )
-        documents.extend(document for document in checked_documents if document is not None)
+    raw_documents = [document for source, text in files for document in _read_file(source, text, problems)]
+    if application_files is not None:
+        raw_documents = _expand_applications(raw_documents, application_files, problems)
+    checked_documents = (
+        check_structure(apply_overrides(raw_document.data, overrides), raw_document.origin, problems)
+        for raw_document in raw_documents
+    )
+    documents = [document for document in checked_documents if document is not None]
     resolve_documents(documents, problems)
+    # Errors list the files in the order in which they were given, followed by the applications that they refer to.
+    positions = {source: position for position, (source, _) in enumerate(files)}
+    problems.recorded.sort(key=lambda problem: positions.get(problem.file, len(files)))
     return documents
+
+
+def _read_file(source: str, text: str | bytes, problems: Problems) -> list[RawDocument]:
+    check_size(len(text), source)
+    decoded = _decode_text(text, source, problems)
+    if decoded is None:
+        return []
+    check_size(len(decoded.encode(errors="replace")), source)
+    problem_count = len(problems.recorded)
+    raw_documents = read_yaml(decoded, source, problems)
+    if not raw_documents and len(problems.recorded) == problem_count:
+        origin = Origin(source, {(): 1})
+        problems.add(origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec"))
+    return raw_documents
+
+
+def _expand_applications(
+    documents: Sequence[RawDocument], files: ApplicationFiles, problems: Problems
+) -> list[RawDocument]:
+    """Return the documents with the requests of their applications in place of the references to them."""
+    # An experiment that is a step of another one contributes only its steps, so it must not get probes.
+    nested_names = [name for document in documents for name in nested_experiment_names(experiment_spec(document.data))]
+    applications: dict[str, RawDocument | None] = {}
+    expanded_documents = []
+    for document in documents:
+        reference = referenced_file(document.data)
+        if files.override is not None and experiment_spec(document.data) and _name_of(document) not in nested_names:
+            file = posixpath.normpath(files.override)
+        elif reference is not None:
+            file = posixpath.normpath(posixpath.join(posixpath.dirname(document.origin.file), reference))
+        else:
+            expanded_documents.append(document)
+            continue
+        if file not in applications:
+            applications[file] = _load_application(file, files, document.origin, problems)
+        if (application := applications[file]) is None:
+            expanded_documents.append(without_references(document))
+        else:
+            expanded_documents.append(expand_references(document, application, problems))
+    return expanded_documents
+
+
+def _name_of(document: RawDocument) -> object:
+    metadata = document.data.get("metadata")
+    return metadata.get("name") if isinstance(metadata, Mapping) else None
+
+
+def _load_application(file: str, files: ApplicationFiles, referrer: Origin, problems: Problems) -> RawDocument | None:
+    """Return the valid Application in a file. If there is none, report the problems and return None."""
+    reference_path = ("spec", "application")
+    try:
+        text = files.read(file)
+    except UsageError as error:
+        problems.add(referrer, reference_path, f"that {error.message}", InvalidValue("a file with an Application"))
+        return None
+    # The file's problems are collected separately, because `problems` ignores those that it already contains.
+    own_problems = Problems()
+    applications = [
+        document
+        for document in _read_file(file, text, own_problems)
+        if isinstance(document.data, Mapping) and document.data.get("kind") == "Application"
+    ]
+    if len(applications) == 1:
+        check_structure(applications[0].data, applications[0].origin, own_problems)
+    elif not own_problems.recorded:
+        actual = f"{len(applications)} documents of the kind Application in {file}"
+        own_problems.add(referrer, reference_path, actual, InvalidValue("exactly one"))
+    for problem in own_problems.recorded:
+        problems.record(problem)
+    return None if own_problems.recorded else applications[0]
 
 
 def resolve(documents: Sequence[Document]) -> list[ResolvedOrchestration]:

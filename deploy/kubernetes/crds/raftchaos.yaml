@@ -107,6 +107,10 @@ spec:
                 description: Named values that other fields can refer to as `{{ name }}`.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
+              application:
+                description: File with the Application whose requests the probes and loads send, relative to this file. Without
+                  steadyState, every request is probed. Only the command line reads such files.
+                type: string
               steadyState:
                 description: Conditions that the service must meet before the first fault (otherwise no fault is injected),
                   while the steps run (otherwise the task is aborted), and after the steps.
@@ -140,6 +144,10 @@ spec:
                       - command
                       - process
                       - file
+                    request:
+                      description: Name of a request of the experiment's `application`, or "*" for one probe of each request.
+                        It supplies the name, the type, and defaults for parameters and expect.
+                      type: string
                     parameters:
                       description: Parameters of this type of probe.
                       type: object
@@ -549,6 +557,10 @@ spec:
                       pattern: ^[^/\s]([^/\n]*[^/\s])?$
                       minLength: 1
                       maxLength: 63
+                    request:
+                      description: Name of a request of the experiment's `application`, which supplies the name and what is
+                        sent. A url then replaces only the application's baseUrl.
+                      type: string
                     from:
                       description: 'The nodes that send the load: one (the default; another node takes over if that one is
                         lost), targets, {names} or {selector}. The request rate is divided among them.'

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct, field, to_builtins
 
@@ -102,6 +102,15 @@ class Origin(Struct, frozen=True):
 
     One problem has already been reported for each of these values. Further problems inside them are suppressed.
     """
+    sources: Mapping[Path, Location] = {}
+    """The places at which the user wrote the values that were moved or copied into the document, by their new paths."""
+
+    def locate(self, path: Path) -> Location:
+        """Return the place at which the user wrote a value, which may be in another file."""
+        for end in range(len(path), 0, -1):
+            if source := self.sources.get(path[:end]):
+                return Location(source.origin, (*source.path, *path[end:]))
+        return Location(self, path)
 
     def line(self, path: Path) -> int | None:
         """Return the line of a value or of its nearest ancestor, or None if the document was not parsed from text."""
@@ -115,6 +124,13 @@ class Origin(Struct, frozen=True):
     def is_unreadable(self, path: Path) -> bool:
         """Return whether the value or one of its ancestors could not be read."""
         return bool(self.unreadable_paths) and any(path[:end] in self.unreadable_paths for end in range(len(path) + 1))
+
+
+class Location(NamedTuple):
+    """The place of a value: its document, and its path in that document."""
+
+    origin: Origin
+    path: Path
 
 
 class Problems(Struct):
@@ -135,6 +151,7 @@ class Problems(Struct):
         """
         if origin.is_unreadable(path):
             return
+        origin, path = origin.locate(path)
         # Finding a suggestion is slow, so it is skipped once far more problems are recorded than can be shown.
         worth_suggesting = word and len(self.recorded) < 4 * limits.MAX_PROBLEMS_SHOWN
         suggestion = _suggest_correction(word, violation) if worth_suggesting else None
@@ -146,6 +163,10 @@ class Problems(Struct):
             violation,
             suggestion,
         )
+        self.record(problem)
+
+    def record(self, problem: Problem) -> None:
+        """Record a problem, unless it is already recorded."""
         if problem not in self._recorded_set:  # Two faults may both reject a parameter that they share.
             self._recorded_set.add(problem)
             self.recorded.append(problem)

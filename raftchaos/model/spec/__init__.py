@@ -4,7 +4,8 @@ Each class declares the fields of one mapping, and checks the rules that involve
 several sections are in `raftchaos.model.validation`. Users see the docstrings of these classes and the descriptions of
 their fields, in JSON schemas, Kubernetes CRDs and reference pages.
 
-- `documents` defines the two kinds of document, ChaosOrchestration and ChaosScenario. Start reading here.
+- `documents` defines the kinds of document: ChaosOrchestration, ChaosScenario and Application. Start reading here.
+- `application` defines the address, login and requests of the application under test.
 - `steps` defines which faults are injected, and `targets` on which nodes or pods.
 - `conditions` evaluates the `when` of a step, and `ramp` expands a step into several of increasing strength.
 - `rollouts` repeats the steps on a growing number of nodes.

@@ -1,4 +1,4 @@
-"""The two kinds of document that users write: ChaosOrchestration and ChaosScenario.
+"""The kinds of document that users write: ChaosOrchestration, ChaosScenario and Application.
 
 Validation, error messages and JSON schemas are all derived from these classes. Use `raftchaos.model.loader` to parse a
 document: it reports all problems at once, with their locations.
@@ -18,6 +18,7 @@ from raftchaos.model.explore.spec import Explore
 from raftchaos.model.schema.base import Constraint, SpecModel, Validator
 from raftchaos.model.schema.values import Description, Duration, Name, fits_variable_limit
 from raftchaos.model.schema.violations import Violation
+from raftchaos.model.spec.application import ApplicationReference, ApplicationSpec
 from raftchaos.model.spec.assertions import Assertion
 from raftchaos.model.spec.hooks import Hook
 from raftchaos.model.spec.load import Load
@@ -74,6 +75,11 @@ class OrchestrationSpec(SpecModel):
     ] = "parallel"
     target_nodes: Annotated[TargetNodes, "The nodes to target; default: all active nodes."] = TargetNodes()
     variables: Annotated[Variables, "Named values that other fields can refer to as `{{ name }}`."] = {}
+    application: Annotated[
+        ApplicationReference,
+        "File with the Application whose requests the probes and loads send, relative to this file. Without "
+        "steadyState, every request is probed. Only the command line reads such files.",
+    ] = None
     steady_state: Annotated[
         list[Probe],
         Meta(max_length=limits.MAX_PROBES),
@@ -187,8 +193,20 @@ class ChaosScenario(SpecModel):
     spec: Annotated[ScenarioSpec, "Faults that are injected together."]
 
 
-DOCUMENT_KINDS: Final[dict[str, type[ChaosOrchestration] | type[ChaosScenario]]] = {
+class Application(SpecModel):
+    """The application under test, which is described once for all experiments of a project."""
+
+    api_version: Annotated[Literal["raftchaos.io/v1"], "Version of the document format: raftchaos.io/v1."]
+    kind: Annotated[Literal["Application"], "Kind of the document."]
+    metadata: Annotated[Metadata, "Name and labels of the document."]
+    spec: Annotated[ApplicationSpec, "The application's address, login and requests."]
+
+
+DocumentModel = ChaosOrchestration | ChaosScenario | Application
+
+DOCUMENT_KINDS: Final[dict[str, type[DocumentModel]]] = {
     "ChaosOrchestration": ChaosOrchestration,
     "ChaosScenario": ChaosScenario,
+    "Application": Application,
 }
 """The model class for each value of `kind`."""

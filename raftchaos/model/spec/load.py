@@ -12,6 +12,7 @@ from msgspec import field
 
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.schema.values import StepName
+from raftchaos.model.spec.application import RequestReference
 from raftchaos.model.spec.steady_state import SourceNodes, resolve_source_nodes
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
 
@@ -25,6 +26,11 @@ class Load(LoadParameters):
     name: Annotated[
         StepName, "Name of the load, unique within the experiment. Traffic probes refer to the load by this name."
     ]
+    request: Annotated[
+        RequestReference,
+        "Name of a request of the experiment's `application`, which supplies the name and what is sent. A url then "
+        "replaces only the application's baseUrl.",
+    ] = None
     from_: Annotated[
         SourceNodes,
         "The nodes that send the load: one (the default; another node takes over if that one is lost), targets, "

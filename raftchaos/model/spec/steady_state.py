@@ -15,6 +15,7 @@ from raftchaos.model.probes import ProbeName
 from raftchaos.model.schema.base import UNIQUE_ITEMS, ErrorMessage, SpecModel
 from raftchaos.model.schema.values import Label, Name, StepName
 from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.model.spec.application import RequestReference
 from raftchaos.model.state.resolved import DEFAULT_HICCUP_SECONDS, SourcePolicy, TargetRule
 
 _HICCUP_KEY: Final = "hiccupSeconds"
@@ -69,6 +70,11 @@ class Probe(SpecModel):
 
     name: Annotated[StepName, "Name of the probe, unique within the experiment."]
     type: Annotated[ProbeName, "Type of the probe, see below."]
+    request: Annotated[
+        RequestReference,
+        'Name of a request of the experiment\'s `application`, or "*" for one probe of each request. It supplies the '
+        "name, the type, and defaults for parameters and expect.",
+    ] = None
     parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
     expect: Annotated[dict[str, Any], "The expected result. Its fields depend on the type of the probe."] = {}
     during: Annotated[

@@ -10,6 +10,7 @@ problems at once. Many of them read the *raw* data of a document rather than its
 structural error has no model. `raftchaos.model.loader` is the public entry point, and raises the collected problems.
 
 - `document` drives the validation, and builds the resolved experiment. Start reading here.
+- `application` replaces an experiment's references to an Application document, before anything is validated.
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets.

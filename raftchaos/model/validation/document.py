@@ -17,7 +17,7 @@ A *probe* is a repeated check of the service's health, and a *load* is a stream 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import partial
 from typing import Any, Final
 
@@ -45,7 +45,7 @@ from raftchaos.model.schema.violations import (
     UnsupportedFormat,
     WrongType,
 )
-from raftchaos.model.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, ChaosScenario
+from raftchaos.model.spec.documents import API_VERSION, DOCUMENT_KINDS, ChaosOrchestration, DocumentModel
 from raftchaos.model.spec.ramp import StepVariant, expand_step
 from raftchaos.model.spec.steps import UnconditionalStep, iter_spec_entries
 from raftchaos.model.spec.variables import render_document
@@ -103,7 +103,7 @@ class Document(Struct, frozen=True):
     data: Mapping[str, Any]
     """The raw data, with each `{{ ... }}` expression replaced by its value."""
     origin: Origin
-    model: ChaosOrchestration | ChaosScenario | None
+    model: DocumentModel | None
     """The parsed document, or None if its structure is invalid."""
     prefix: Path
     """The path of the document within the API request that contains it. Empty for a document in a file."""
@@ -206,12 +206,11 @@ def referenced_documents(orchestration: Document, documents: Sequence[Document])
     """Return the documents that an experiment's steps refer to, directly or indirectly."""
     spec = _mapping_at(orchestration.data, "spec")
     scenarios = {step.get("scenario") for _, step in iter_spec_entries(spec, "steps")}
-    nested_names = nested_experiment_names(spec)
-    direct_references = [
-        document
-        for document in documents
-        if document.name in (scenarios if document.kind == "ChaosScenario" else nested_names)
-    ]
+    names_by_kind: dict[str, Set[object]] = {
+        "ChaosScenario": scenarios,
+        "ChaosOrchestration": nested_experiment_names(spec),
+    }
+    direct_references = [document for document in documents if document.name in names_by_kind.get(document.kind, ())]
     indirect_references: list[Document] = []
     for document in direct_references:
         if document.kind == "ChaosOrchestration":
@@ -223,6 +222,8 @@ def _check_document_names(documents: Sequence[Document], problems: Problems) -> 
     """Check that names are unique within each kind, and that no scenario is named like a fault type."""
     first_by_name: dict[tuple[str, str], Document] = {}
     for document in documents:
+        if document.kind == "Application":
+            continue  # Experiments refer to an application by its file, so two of them may have the same name.
         path = (*document.prefix, "metadata", "name")
         if document.kind == "ChaosScenario" and document.name in FAULTS:
             problems.add(

@@ -31,7 +31,8 @@ def commands(page: str) -> list[str]:
 
 @pytest.mark.parametrize("experiment", EXPERIMENTS)
 def test_an_experiment_is_valid(experiment: str) -> None:
-    assert resolve(load_documents(experiment, "example.yaml"))
+    documents = load_documents(experiment, "example.yaml")
+    assert resolve(documents) or [document.kind for document in documents] == ["Application"]
 
 
 @pytest.mark.parametrize("name", PAGES)
