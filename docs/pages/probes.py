@@ -41,6 +41,10 @@ A verdict covers the time that was observed. An experiment has three phases. In 
 - **Afterwards** the service has `recoverWithinSeconds` (default 60) to recover. It has recovered at the first
   successful check after the last sign of trouble. With a `pulse`, the time counts from the last pulse. The same applies
   between two steps: if the service is unhealthy then, the next step waits until it has recovered.
+- **Every load must recover too**, including the writes of a `ledger`. If no probe observes a load after the faults,
+  raftchaos adds a *recovery check*: a `traffic` probe with the load's name, `during: [before, after]` and
+  `errorShareBelow: 0.05`. Write such a probe yourself to set other limits. A recovery check can fail a task, but
+  cannot make it pass.
 - **A near miss is inconclusive.** That is the case if one more failure would have exceeded the limit, if results are
   missing next to failures, if an outage after a one-shot fault may have been too long, or if errors continued after a
   step that ended before its target was back. Use a shorter `intervalSeconds` or a longer step to get a clear result.

@@ -91,7 +91,7 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     *entry proxy* is the proxy in front of that service, and *customers* are the service's real users. An exploration
     normally limits its faults to selected requests. A fault that cannot be limited in this way affects all customers.
     """
-    if not experiment.steady_state and experiment.explore is None:
+    if all(probe.is_recovery_check for probe in experiment.steady_state) and experiment.explore is None:
         yield "without spec.steadyState the verdict cannot say whether the service survives"
     targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
     if (

@@ -30,6 +30,7 @@ from tests.verdicts.situations import (
 )
 
 PHASES = (BEFORE, DURING, AFTER)
+_SPECIAL_CASE_SHARE = 0.1
 
 
 def generate_situation(seed: int, leader_killed: str = "") -> Situation:
@@ -83,6 +84,7 @@ def generate_situation(seed: int, leader_killed: str = "") -> Situation:
         steps = situation.steps[:1] + tuple(replace(step, delay=pause) for step in situation.steps[1:])
         situation = replace(situation, steps=steps)
     situation = _mix_steps(Random(f"steps of {seed}"), situation)
+    situation = _draw_special_case(Random(f"variant of {seed}"), situation)
     if leader_killed:
         killed = Disruption(KILLED, situation.leader, leader_killed, pick([1, 4]), pick([0, 3, 15]))
         return replace(situation, disruption=killed)
@@ -141,6 +143,27 @@ def _mix_steps(rng: Random, situation: Situation) -> Situation:
     }
     return replace(
         situation, service=replace(situation.service, limit_nodes=1), steps=steps[: pick([1, 2, 2])], **structure
+    )
+
+
+def _draw_special_case(rng: Random, situation: Situation) -> Situation:
+    """Occasionally replace the situation with one of the kinds that real applications have shown."""
+    if rng.random() >= _SPECIAL_CASE_SHARE:
+        return situation
+    pick = rng.choice
+    step = Step((pick(["http_error", "connection_refused", "reset_peer"]),), pick([20, 30, 60]))
+    plain = Situation(steps=(step,), leader=situation.leader)
+    return pick(
+        [
+            # The service serves reads throughout, but refuses writes.
+            replace(
+                plain,
+                service=Service(read_only=pick([0, 2, 10, 50, FOREVER_SECONDS])),
+                probes=pick([(), plain.probes]),
+                writes=True,
+                ledger=pick([False, True]),
+            ),
+        ]
     )
 
 

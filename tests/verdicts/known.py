@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, OBSERVED, PASSED
-from tests.verdicts.services import CRASHED, DOWN, ERRORS, HANGS, SLOW, Clients, Service
+from tests.verdicts.services import CRASHED, DOWN, ERRORS, FOREVER_SECONDS, HANGS, SLOW, Clients, Service
 from tests.verdicts.situations import (
     AFTER,
     LEADER_MOVES,
@@ -31,6 +31,18 @@ HARMLESS = Step(("latency",), 40, ms=5)
 KILL = Step(("process_kill",))
 REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
     # These situations once passed although they should not have.
+    "a write audit's writes never succeed again": (
+        Situation(Service(read_only=FOREVER_SECONDS), probes=(), writes=True, ledger=True),
+        FAILED,
+    ),
+    "a load that no probe refers to never works again": (
+        Situation(Service(read_only=FOREVER_SECONDS), writes=True),
+        FAILED,
+    ),
+    "a load that is checked only during the fault never works again": (
+        Situation(Service(after=DOWN), probes=(Probe(LOAD, during=("before", "chaos")),)),
+        FAILED,
+    ),
     "every second answer is wrong": (Situation(HALF_FAILING, steps=(Step(seconds=60),)), FAILED),
     "a service comes and goes": (Situation(Service(under=DOWN, gone=2, back=1)), FAILED),
     "half dead after the fault": (Situation(Service(after=ERRORS, share=0.5), probes=(Probe(timeout=10),)), FAILED),
@@ -313,6 +325,12 @@ REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         ),
         FAILED,
     ),
+    # The recovery check of a load allows failures during the faults, and is no objective that a task can pass.
+    "audited writes fail only until soon after the fault": (
+        Situation(Service(read_only=10), probes=(), writes=True, ledger=True),
+        PASSED,
+    ),
+    "a load without an objective works again": (Situation(Service(read_only=10), probes=(), writes=True), OBSERVED),
 }
 OPEN: tuple[str, ...] = ()
 """The names of the regression cases that still get a wrong verdict."""

@@ -15,16 +15,18 @@ from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
+from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from tests.support.probe_results import FAILURE_BY_OUTCOME
 from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
-from tests.verdicts.situations import LOAD
+from tests.verdicts.situations import LOAD, WRITES
 
 if TYPE_CHECKING:
     from tests.verdicts.play import Cluster
 
 _EMPTY_HEALTH = HealthReading()
 _EMPTY_ANALYSIS = AnalystReport()
+_ALL_WRITES_FOUND = WriteAuditFindings(WriteSummary(), WriteSummary(), WriteSummary(), WriteSummary())
 
 
 class Peer:
@@ -42,13 +44,16 @@ class Peer:
         self.on_command_applied: Callable[[], None]
         """The callback to invoke after each applied command."""
         self._probes: dict[str, tuple[ResolvedProbe, RequestStream]] = {}
-        self._loads: dict[str, tuple[RequestStream, list[Response]]] = {}
+        self._loads: dict[str, tuple[str, RequestStream, list[Response]]] = {}
+        self._write_audits: Mapping[str, WriteAuditRequest] = {}
+        self._first_write_ms = 0
         self._acknowledged: SampleAck | None = None
         context: Any = self
         self._reporter = SampleReporter(
             context,
             set_probes=self._set_probes,
             set_loads=self._set_loads,
+            set_write_audits=self._set_write_audits,
             latest_health=lambda: _EMPTY_HEALTH,
             latest_analysis=lambda: _EMPTY_ANALYSIS,
         )
@@ -100,10 +105,27 @@ class Peer:
         return RequestStream(service_state, [caller], self._cluster.now_ms + 137, self._cluster.rng)
 
     def _set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
-        self._loads = {key: self._loads.get(key) or (self._load_requests(load), []) for key, load in loads.items()}
+        self._loads = {
+            key: self._loads.get(key) or (load.name, self._load_requests(load), []) for key, load in loads.items()
+        }
+
+    def _set_write_audits(self, audits: Mapping[str, WriteAuditRequest]) -> None:
+        self._write_audits = audits
+
+    def _report_write_audits(self) -> None:
+        """Report the number of confirmed writes. After the faults, report that all of them were read back."""
+        writes = self._cluster.truth.responses[WRITES]
+        confirmed = sum(write.status == 200 for write in writes)
+        for key, audit in self._write_audits.items():
+            self._first_write_ms = self._first_write_ms or self._now
+            age_ms = self._now - self._first_write_ms
+            findings = _ALL_WRITES_FOUND if audit.is_due else None
+            status = WriteAuditStatus(self.name, age_ms, 1, confirmed, len(writes) - confirmed, audit.is_due, findings)
+            self._reporter.on_write_audit(key, status)
 
     def _load_requests(self, load: ResolvedLoad) -> RequestStream:
         caller = Caller(int(1000 * load.parameters.timeout_seconds), int(1000 / load.parameters.requests_per_second))
+        caller = caller._replace(writes=load.name == WRITES)
         return RequestStream(self._cluster.service_state, [caller], self._cluster.now_ms + 71, self._cluster.rng)
 
     def advance(self, now: int) -> None:
@@ -118,10 +140,11 @@ class Peer:
                     responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
                 self._reporter.on_probe_result(key, FAILURE_BY_OUTCOME[outcome], response.end - response.begin)
         self._now = now
-        for stream, ended in self._loads.values():
+        for name, stream, ended in self._loads.values():
             new = stream.advance(now)
             ended += new
-            responses[LOAD] += [load_response._replace(by=self.name) for load_response in new]
+            source = WRITES if name == WRITES else LOAD
+            responses[source] += [load_response._replace(by=self.name) for load_response in new]
 
     def _probe_outcome(self, probe: ResolvedProbe, response: Response) -> str:
         if probe.type == "http":
@@ -135,9 +158,11 @@ class Peer:
         """Report one second of traffic of the peer's proxies and loads."""
         self._reporter.on_bucket(bucket.encode())
         self.proxy_usage.on_bucket(bucket.encode())
-        for key, (stream, ended) in list(self._loads.items()):
+        if self._write_audits:
+            self._report_write_audits()
+        for key, (name, stream, ended) in list(self._loads.items()):
             load_totals = request_totals(ended, stream, self._now)
-            endpoint = endpoint_of_load("users")
+            endpoint = endpoint_of_load(name)
             ended.clear()
             counts = {"type": {OF_LOAD: load_totals[:2]}, "endpoint": {endpoint: load_totals[:2]}}
             load_bucket = TrafficBucket(

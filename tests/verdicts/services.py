@@ -58,6 +58,8 @@ class Service:
     """The service tolerates any fault on fewer nodes than this."""
     breaker: float = 0
     """The duration of a fault after which the service stops calling its dependency, or 0 for never."""
+    read_only: float = 0
+    """If nonzero, the service refuses writes under a harmful fault, and for this long afterwards."""
 
 
 class ServiceState:
@@ -99,6 +101,12 @@ class ServiceState:
             return service.under if 0 <= since < service.lasts and away else HEALTHY
         since = self._off_for_ms / 1000 - service.after_begins
         return service.after if self._off_for_ms >= 0 and 0 <= since < service.after_lasts else HEALTHY
+
+    @property
+    def refuses_writes(self) -> bool:
+        """Whether it refuses writes, regardless of its state."""
+        read_only_ms = 1000 * self.service.read_only
+        return bool(read_only_ms) and (self.hurt_for_ms > 0 or 0 <= self._off_for_ms < read_only_ms)
 
     @property
     def breaker_opened(self) -> bool:
@@ -145,6 +153,8 @@ class Caller(NamedTuple):
     retries: int = 0
     """The number of times that a failed request is retried."""
     latency_ms: int = USUAL_LATENCY_MS
+    writes: bool = False
+    """Whether the requests are writes."""
 
 
 class Response(NamedTuple):
@@ -202,6 +212,8 @@ class RequestStream:
         deadline = begin + caller.timeout
         if service_state.state in (DOWN, CRASHED):
             return Response(begin, at + 2, 0)
+        if caller.writes and service_state.refuses_writes:
+            return Response(begin, at + 2, 503)
         share = {ERRORS: service_state.service.share, HEALTHY: service_state.service.noise}.get(service_state.state, 0)
         if share and self._rng.random() < share:
             return Response(begin, at + 2, 503)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from tests.verdicts.services import Response
-from tests.verdicts.situations import LOAD, PROXY, Situation
+from tests.verdicts.situations import LOAD, PROXY, WRITES, Situation
 
 StepKey = tuple[int, int]
 """The iteration of a step, starting at 1, and its index, starting at 0."""
@@ -32,6 +32,8 @@ class Tick(NamedTuple):
     """The node that has the faults in sequential mode."""
     running: frozenset[StepKey] = frozenset()
     """The steps that had begun and not ended, including those between two pulses."""
+    refuses_writes: bool = False
+    """Whether the service refused writes."""
 
 
 @dataclass
@@ -41,7 +43,7 @@ class Truth:
     situation: Situation
     ticks: list[Tick] = field(default_factory=list)
     responses: dict[str | int, list[Response]] = field(default_factory=lambda: defaultdict(list))
-    """The responses to the clients (PROXY), to the load (LOAD), and to each polling probe (by its index)."""
+    """The responses to the clients (PROXY), to the loads (LOAD, WRITES), and to each polling probe (by index)."""
     affected_calls: dict[tuple[StepKey, str], int] = field(default_factory=lambda: defaultdict(int))
     """The number of the service's calls that a step's faults affected, by step and node."""
     active_seconds: dict[tuple[StepKey, str], float] = field(default_factory=lambda: defaultdict(float))
@@ -65,4 +67,4 @@ class Truth:
     def seen(self, probe_index: int) -> list[Response]:
         """Return the responses that a probe could observe."""
         source = self.situation.probes[probe_index].source
-        return self.responses[source if source in (PROXY, LOAD) else probe_index]
+        return self.responses[source if source in (PROXY, LOAD, WRITES) else probe_index]

@@ -106,6 +106,11 @@ class AssertionEvaluator:
                 statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
 
+    def awaits_first_write(self, now_ms: int) -> bool:
+        """Return whether any write audit still lacks a confirmed write."""
+        reasons = (audit.not_ready_reason(now_ms) for audit in self._write_audits.values())
+        return any(reason is not None for reason, _ in reasons)
+
     def awaits_samples(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether a node has yet to report its results for the period that ended at `faults_ended_ms`."""
         if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):

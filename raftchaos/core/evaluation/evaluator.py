@@ -386,7 +386,13 @@ class SteadyStateEvaluator(Evaluator):
         """Decide whether the first fault may begin. No fault is injected into a service that is not healthy."""
         monitor = self._monitor_for(task)
         unobservable_reason = self._unobservable_reason(task, ProbePhase.BEFORE)
-        statuses = self._statuses(task, ProbePhase.BEFORE) + monitor.assertions.baseline_statuses(self._now_ms)
+        statuses = [
+            series.status(self._now_ms)
+            for series in monitor.series_in_phase(ProbePhase.BEFORE)
+            # A write audit can say why a load's first write fails, so the recovery check leaves that to the audit.
+            if not (series.probe.is_recovery_check and monitor.assertions.awaits_first_write(self._now_ms))
+        ]
+        statuses += monitor.assertions.baseline_statuses(self._now_ms)
         breached_status = next((status for status in statuses if status.holds is False), None)
         if unobservable_reason:
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason))

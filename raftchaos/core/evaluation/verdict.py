@@ -136,7 +136,7 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if undecided_reason := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason)
 
-    if all(probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
+    if all(probe.is_recovery_check or probe.during == (ProbePhase.BEFORE,) for probe in orchestration.steady_state):
         return _verdict_without_probes(progress, evaluation)
     if breaking_points:
         explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
@@ -146,11 +146,11 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
 
 
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
-    """Return the verdict of a task whose assertions all hold, but which had no probe during or after its faults.
+    """Return the verdict of a task whose assertions all hold, but that states no objective during or after its faults.
 
-    Such a task passes only if it has a write audit (`AssertionKind.LEDGER`). The audit reads confirmed writes back, and
-    so proves that the service is alive. The other assertions prove nothing, because a dead service would satisfy them
-    too.
+    Such a task passes only if it has a write audit (`AssertionKind.LEDGER`): the service has then kept the confirmed
+    writes, and the recovery check of the load has seen it accept writes again. The other assertions prove nothing,
+    because a dead service would satisfy them too.
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.kind is AssertionKind.LEDGER:

@@ -297,6 +297,11 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
 
     The evaluation requires at least 5, even if this value is lower.
     """
+    is_recovery_check: bool = False
+    """Whether raftchaos added this probe to check that a load works again after the faults.
+
+    Such a probe can fail a task. It cannot make a task pass, because the document states no objective for it.
+    """
 
     def __post_init__(self) -> None:
         if not (
@@ -378,8 +383,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     seed: Integer
     description: str = ""
     on_no_targets: OnNoTargets = OnNoTargets.FAIL
-    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1)] = ()
-    """The document's probes, followed by a health probe if the document sets `safety.abortOnHealthBelow`."""
+    steady_state: Annotated[tuple[ResolvedProbe, ...], Meta(max_length=limits.MAX_PROBES + 1 + limits.MAX_LOADS)] = ()
+    """The document's probes, followed by the health probe of `safety.abortOnHealthBelow` and the recovery checks."""
     recover_within_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)] = DEFAULT_RECOVER_WITHIN_SECONDS
     """The time after the last fault within which the steady state must hold again."""
     assertions: Annotated[tuple[ResolvedAssertion, ...], Meta(max_length=limits.MAX_PROBES + limits.MAX_LOADS)] = ()

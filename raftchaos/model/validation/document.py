@@ -73,6 +73,7 @@ from raftchaos.model.validation.probes import (
     check_load_reference,
     check_thresholds,
     parse_probe_arguments,
+    recovery_checks,
     resolve_hook,
     resolve_probe,
 )
@@ -421,7 +422,7 @@ def _check_bisections(document: Document, resolved: ResolvedOrchestration, probl
             actual,
             FieldConflict("at least one probe with `chaos` in its `during`"),
         )
-    elif not any(ProbePhase.AFTER in probe.during for probe in resolved.steady_state):
+    elif not any(ProbePhase.AFTER in probe.during and not probe.is_recovery_check for probe in resolved.steady_state):
         actual = "a step with `search`, but no probe that tells when the service is ready for the next strength"
         problems.add(
             document.origin,
@@ -483,6 +484,10 @@ def _build_experiment(
                 nested_step = nested[step.orchestration].steps[index]
                 resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disarm), when)
             steps.append(replace(resolved_step, retarget=spec.retarget == "replacements"))
+    steady_state = [*map(resolve_probe, spec.steady_state, probes), *spec.safety.implied_probes()]
+    # An exploration observes the recovery of its loads at the entry proxy, through which they pass.
+    if spec.explore is None:
+        steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),
@@ -495,7 +500,7 @@ def _build_experiment(
         environment=spec.environment or "",
         variables=variables_in_conditions(steps, spec.variables),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),
-        steady_state=(*map(resolve_probe, spec.steady_state, probes), *spec.safety.implied_probes()),
+        steady_state=tuple(steady_state),
         recover_within_seconds=spec.recover_within_seconds,
         load=tuple(load.resolve() for load in spec.load),
         assertions=(

@@ -13,11 +13,12 @@ show whether it holds.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from raftchaos.model.http_requests import FIELDS_WITH_SECRETS
 from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.probes.base import DEFAULT_ERROR_SHARE
 from raftchaos.model.schema.errors import format_value
 from raftchaos.model.schema.validator import parse_model
 from raftchaos.model.schema.violations import FieldConflict, UnknownReference
@@ -91,6 +92,30 @@ def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,
     )
+
+
+def recovery_checks(load_names: Sequence[str], probes: Sequence[ResolvedProbe]) -> Iterator[ResolvedProbe]:
+    """Yield a traffic probe for each load that none of `probes` observes after the faults.
+
+    The probe requires that the load's requests, including the writes of a write audit, succeed before the first fault
+    and again after the last one. They may fail in between.
+    """
+    observed_loads = {
+        probe.parameters.get("load") for probe in probes if probe.type == "traffic" and ProbePhase.AFTER in probe.during
+    }
+    probe_names = {probe.name for probe in probes}
+    for number, load_name in enumerate(load_names, start=1):
+        if load_name in observed_loads:
+            continue
+        yield ResolvedProbe(
+            # A name in a document cannot contain a slash, so the second form is always unique.
+            name=load_name if load_name not in probe_names else f"load/{number}",
+            type="traffic",
+            parameters={"load": load_name},
+            expect={"errorShareBelow": DEFAULT_ERROR_SHARE},
+            during=(ProbePhase.BEFORE, ProbePhase.AFTER),
+            is_recovery_check=True,
+        )
 
 
 def resolve_hook(model: Hook, arguments: ProbeArguments) -> ResolvedHook:
