@@ -48,8 +48,8 @@ from raftchaos.config import (
     "--secrets",
     metavar="DIR",
     type=click.Path(),
-    help="Folder with secrets that probes may send as "
-    "headers: DIR/HOST/NAME is used for requests to HOST only; default: none.",
+    help="Folder with secrets that probes and loads may send: DIR/HOST/NAME for HTTPS requests to HOST, "
+    "DIR/HOST:PORT/NAME for plain HTTP on this machine; default: none.",
 )
 @click.option(
     "--probe-link-local",

@@ -31,7 +31,7 @@ from raftchaos.probes.access import SandboxedAccess
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.broker import Broker, BrokeredEventLoop
 from raftchaos.probes.broker_helpers import run_privileged_helper, run_unprivileged_helper
-from raftchaos.probes.ipc import MainProcessChannel
+from raftchaos.probes.ipc import LoadAssignment, MainProcessChannel, ProbeAssignment
 from raftchaos.probes.load_runner import send_loads
 from raftchaos.probes.runner import run_probes
 from raftchaos.subprocesses import sandbox
@@ -47,7 +47,7 @@ def main() -> None:
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
     parser.add_argument("--load", action="store_true", help="send loads instead of running probes")
     parser.add_argument("--plugins", type=Path, help="folder of the commands that probes may run")
-    parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes may send")
+    parser.add_argument("--secrets", type=Path, help="folder of the secrets that probes and loads may send")
     parser.add_argument("--link-local", action="store_true", help="allow link-local and metadata addresses")
     parser.add_argument(
         "--closed", type=int, action="append", default=[], help="local port that probes may not connect to"
@@ -72,17 +72,17 @@ def _enter_sandbox(
         loads call the helpers.
     """
     _preload_lazy_resources()
-    privileged_channel = None
-    if process_name == "probes":  # Loads need no privileges.
-        # The main process's messages pass through the privileged helper, so that the helper knows which probes exist.
-        sandbox_end, helper_end = socket.socketpair()
-        inherited_fds = main_socket.fileno(), helper_end.fileno()
-        privileged_channel = sandbox.fork_helper(
-            partial(run_privileged_helper, main_socket, helper_end, policy=policy), inherited_fds
-        )
-        main_socket.close()
-        helper_end.close()
-        main_socket = sandbox_end
+    # The main process's messages pass through the privileged helper, so that it knows which probes or loads exist.
+    sandbox_end, helper_end = socket.socketpair()
+    inherited_fds = main_socket.fileno(), helper_end.fileno()
+    assignment_type = LoadAssignment if process_name == "load" else ProbeAssignment
+    privileged_channel = sandbox.fork_helper(
+        partial(run_privileged_helper, main_socket, helper_end, policy=policy, assignment_type=assignment_type),
+        inherited_fds,
+    )
+    main_socket.close()
+    helper_end.close()
+    main_socket = sandbox_end
     problem_by_layer = sandbox.drop_privileges()
     log_read_fd, log_write_fd = os.pipe()
     unprivileged_channel = sandbox.fork_helper(
@@ -92,15 +92,14 @@ def _enter_sandbox(
     # process could then read the user's input from it.
     os.dup2(log_write_fd, _STDERR_FD)
     channels = (main_socket, unprivileged_channel, privileged_channel)
-    sandbox.close_fds_except([channel.fileno() for channel in channels if channel is not None])
+    sandbox.close_fds_except([channel.fileno() for channel in channels])
     logs.set_up_child(process_name)
     problem_by_layer |= sandbox.seal()
     for layer, reason in problem_by_layer.items():
         # The reason is empty for a sandbox layer that is active.
         if reason:
             log.debug("a sandbox layer is unavailable (%s): %s", layer, reason)
-    privileged_broker = None if privileged_channel is None else Broker(privileged_channel)
-    return main_socket, SandboxedAccess(Broker(unprivileged_channel), privileged_broker)
+    return main_socket, SandboxedAccess(Broker(unprivileged_channel), Broker(privileged_channel))
 
 
 def _preload_lazy_resources() -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
@@ -23,9 +24,9 @@ from raftchaos.threads import DedicatedThread
 class DirectAccess:
     """A `ProbeAccess` that performs all operations in this process, for one probe or one load."""
 
-    def __init__(self, policy: ProbePolicy, probe: ResolvedProbe | None = None) -> None:
+    def __init__(self, policy: ProbePolicy, owner: ResolvedProbe | LoadParameters | None = None) -> None:
         self._policy = policy
-        self._privileged_operation = None if probe is None else PrivilegedOperation(probe, policy)
+        self._privileged_operation = None if owner is None else PrivilegedOperation(owner, policy)
 
     def start_connect(self, host: str, port: int) -> ConnectingSocket:
         """Start to connect to an IP address, if the policy allows it."""
@@ -45,7 +46,7 @@ class DirectAccess:
 class SandboxedAccess:
     """A `ProbeAccess` that delegates to helper processes. All probers in a sandboxed process share one."""
 
-    def __init__(self, unprivileged_broker: Broker, privileged_broker: Broker | None) -> None:
+    def __init__(self, unprivileged_broker: Broker, privileged_broker: Broker) -> None:
         self._unprivileged_broker = unprivileged_broker
         self._privileged_broker = privileged_broker
 
@@ -58,7 +59,5 @@ class SandboxedAccess:
         return BrokeredWorker(description, self._unprivileged_broker)
 
     async def run_privileged(self, key: str) -> Any:
-        """Ask the privileged helper to perform the privileged operation of the probe with this key."""
-        # Only the process that sends loads lacks a privileged helper, and loads never call this method.
-        assert self._privileged_broker is not None
+        """Ask the privileged helper to perform the privileged operation of the probe or load with this key."""
         return await self._privileged_broker.call("run_privileged", key)

@@ -22,6 +22,7 @@ from raftchaos.model.state.probe_failures import (
     PatternTooExpensive,
     PendingOperation,
     ProbeFailure,
+    ResponseTimeout,
     TextNotFound,
     excerpt,
 )
@@ -68,7 +69,7 @@ class ProbeAccess(Protocol):
         ...
 
     async def run_privileged(self, key: str) -> Any:
-        """Perform the privileged operation of the probe with this key, and return its result.
+        """Perform the privileged operation of the probe or load with this key, and return its result.
 
         A privileged operation, such as reading a secret, needs the rights of the OS user that runs raftchaos.
         `raftchaos.probes.privileged_ops` defines the operation for each probe type. Raises ProbeUnavailableError or
@@ -91,6 +92,12 @@ class Prober(ABC):
     measured_value: float | None = None
     """The number that the last check measured, if the probe type measures one."""
 
+    async def prepare(self, timeout_seconds: float) -> None:  # noqa: B027 - Most probers need no preparation.
+        """Do the work before a check that does not count toward its latency. Raises ProbeUnavailableError.
+
+        An implementation limits its own waits. `timeout_seconds` is the timeout of the check.
+        """
+
     @abstractmethod
     async def check(self) -> ProbeFailure | None:
         """Run the probe once, and return its failure or None if it passed. Raises ProbeUnavailableError."""
@@ -102,6 +109,10 @@ class Prober(ABC):
         service.
         """
         return None
+
+    def attribute_timeout(self, timeout: ResponseTimeout) -> ProbeFailure:
+        """Return the failure of a check that the service did not answer in time."""
+        return timeout
 
     async def close(self) -> None:  # noqa: B027 - Most probers have nothing to close.
         """Release the prober's resources after its last check."""

@@ -3,7 +3,7 @@
 The probe process runs *probes*, which are repeated checks of a service. The unprivileged helper opens only the files
 and connections that every user of the machine may open. The privileged helper has the rights of the OS user that runs
 raftchaos. Both helpers exit when the probe process does. The *main process* is the parent of the probe process, and
-tells it which probes to run.
+tells it which probes to run. The process that sends *loads* (streams of requests) has the same two helpers.
 """
 
 from __future__ import annotations
@@ -18,11 +18,12 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits, logs
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import serve_requests
-from raftchaos.probes.ipc import ProbeAssignment
+from raftchaos.probes.ipc import LoadAssignment, ProbeAssignment
 from raftchaos.probes.privileged_ops import PrivilegedOperation
 from raftchaos.probes.unprivileged_ops import read_ca_certificates, read_public_file, resolve_host, start_connect
 from raftchaos.records.frames import frame_receiver
@@ -31,6 +32,8 @@ from raftchaos.threads import DedicatedThread
 _READ_BYTES: Final = 65_536
 # Before exiting, the helper waits this long for the probe process's last log lines.
 _LOG_DRAIN_SECONDS: Final = 1.0
+
+_Assignment = ProbeAssignment | LoadAssignment
 
 
 def run_unprivileged_helper(log_fd: int, channel: socket.socket, *, policy: ProbePolicy) -> None:
@@ -49,9 +52,14 @@ def run_unprivileged_helper(log_fd: int, channel: socket.socket, *, policy: Prob
 
 
 def run_privileged_helper(
-    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, *, policy: ProbePolicy
+    main_socket: socket.socket,
+    sandbox_socket: socket.socket,
+    channel: socket.socket,
+    *,
+    policy: ProbePolicy,
+    assignment_type: type[_Assignment],
 ) -> None:
-    """Serve requests for privileged operations, but only for the probes that the main process has assigned.
+    """Serve requests for privileged operations, but only for the probes or loads that the main process has assigned.
 
     To learn which probes are assigned, this helper relays all messages between the main process and the probe process.
 
@@ -59,33 +67,47 @@ def run_privileged_helper(
         main_socket: The socket for relayed messages to and from the main process.
         sandbox_socket: The socket for relayed messages to and from the probe process.
         channel: The socket on which the probe process's requests arrive.
+        assignment_type: The type of the main process's messages.
     """
     logs.set_up_child("probes")
-    asyncio.run(_serve_privileged(main_socket, sandbox_socket, channel, policy))
+    asyncio.run(_serve_privileged(main_socket, sandbox_socket, channel, policy, assignment_type))
+
+
+def _owners_by_key(assignment: _Assignment) -> dict[str, ResolvedProbe | LoadParameters]:
+    """Return the probes or loads of an assignment. A paused load is included if its writes are still to be verified."""
+    if isinstance(assignment, ProbeAssignment):
+        return dict(assignment.probes)
+    audited_loads = {key: audit.load_parameters for key, audit in assignment.audits.items()}
+    return {**audited_loads, **{key: load.parameters for key, load in assignment.loads.items()}}
 
 
 async def _serve_privileged(
-    main_socket: socket.socket, sandbox_socket: socket.socket, channel: socket.socket, policy: ProbePolicy
+    main_socket: socket.socket,
+    sandbox_socket: socket.socket,
+    channel: socket.socket,
+    policy: ProbePolicy,
+    assignment_type: type[_Assignment],
 ) -> None:
-    probes: dict[str, ResolvedProbe] = {}
+    owners: dict[str, ResolvedProbe | LoadParameters] = {}
     operations: dict[str, PrivilegedOperation] = {}
 
-    def on_assignment(message: ProbeAssignment) -> None:
-        """Replace the set of probes. An unchanged probe keeps its operation, which may still be running."""
-        stale_keys = [key for key in operations if message.probes.get(key) != probes[key]]
+    def on_assignment(message: _Assignment) -> None:
+        """Replace the probes or loads. An unchanged one keeps its operation, which may still be running."""
+        new_owners = _owners_by_key(message)
+        stale_keys = [key for key in operations if new_owners.get(key) != owners[key]]
         for key in stale_keys:
             del operations[key]
-        probes.clear()
-        probes.update(message.probes)
+        owners.clear()
+        owners.update(new_owners)
 
     async def run_privileged(key: str) -> Any:
-        if key not in probes:
+        if key not in owners:
             raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
         if key not in operations:
-            operations[key] = PrivilegedOperation(probes[key], policy)
+            operations[key] = PrivilegedOperation(owners[key], policy)
         return await operations[key].run(key)
 
-    on_data_from_main = frame_receiver(ProbeAssignment, on_assignment, limits.MAX_PROBES_MESSAGE_BYTES)
+    on_data_from_main = frame_receiver(assignment_type, on_assignment, limits.MAX_PROBES_MESSAGE_BYTES)
     coroutines = [
         _relay(main_socket, sandbox_socket, on_data_from_main),
         _relay(sandbox_socket, main_socket, lambda _: None),

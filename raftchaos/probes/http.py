@@ -1,55 +1,61 @@
-"""The `http` probe, which sends a request and checks the status, headers, body and latency of the response."""
+"""The `http` probe, which sends a request or a sequence of requests, and checks the responses and their latency."""
 
 from __future__ import annotations
 
 import contextlib
 import json
-import time
 
 from raftchaos.json_paths import find_all
 from raftchaos.model.probes.http import HttpExpected, HttpParameters
-from raftchaos.model.state.probe_failures import (
-    PendingOperation,
-    ProbeFailure,
-)
+from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
 from raftchaos.probes.base import ProbeAccess, Prober, call_with_cpu_limit
+from raftchaos.probes.http_sequence import ExpectationCheck
+from raftchaos.probes.http_session import HttpSession, Iteration
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.response_checks import ResponseChecker, check_latency
-from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
+from raftchaos.probes.service_client import fetch_secrets
 
 
 class HttpProber(Prober):
     """The prober for `http` probes."""
 
     def __init__(self, parameters: HttpParameters, expect: HttpExpected, access: ProbeAccess) -> None:
-        self._parameters = parameters
         self._expect = expect
-        self._client = ServiceClient(access)
         self.response_checker = ResponseChecker()
+        self._session = HttpSession(
+            parameters.request_plan(),
+            access,
+            lambda: fetch_secrets(access, self.key),
+            reuse="keepAlive" if parameters.keep_alive else "never",
+        )
+        self._iteration: Iteration | None = None
+
+    async def prepare(self, timeout_seconds: float) -> None:
+        """Read the secrets, and log in if necessary."""
+        await self._session.prepare(timeout_seconds)
 
     async def check(self) -> ProbeFailure | None:
-        """Send one request and check its response."""
-        request = self._parameters
-        started_at = time.monotonic()
-        try:
-            response = await self._client.fetch(
-                request, request.url, request.method, request.body, key=self.key, keep_alive=request.keep_alive
-            )
-        except ServiceUnreachableError as error:
-            return error.failure
-        elapsed_ms = 1000 * (time.monotonic() - started_at)
-        failure = self.response_checker.check(self._expect, response, method=request.method)
-        if self._expect.body is not None and self._expect.body.json_path is not None:
-            self.measured_value = call_with_cpu_limit(number_at, self._expect.body.json_path, response)
-        return failure or check_latency(self._expect.below_ms, elapsed_ms)
+        """Send the requests and check their responses."""
+        self._iteration = self._session.begin()
+        check = ExpectationCheck(self.response_checker, len(self._session.plan.requests), self._expect)
+        failure = await self._iteration.run(check)
+        sequence = self._iteration.sequence
+        json_path = self._expect.body and self._expect.body.json_path
+        if json_path and sequence.response is not None and sequence.is_at_last_request:
+            self.measured_value = call_with_cpu_limit(number_at, json_path, sequence.response)
+        return failure or check_latency(self._expect.below_ms, sequence.elapsed_ms)
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""
-        return self._client.pending_operation
+        return self._session.client.pending_operation
+
+    def attribute_timeout(self, timeout: ResponseTimeout) -> ProbeFailure:
+        """Name the request of the sequence that was not answered in time."""
+        return timeout if self._iteration is None else self._iteration.name_request(timeout)
 
     async def close(self) -> None:
-        """Close the keep-alive connection, if there is one."""
-        await self._client.close()
+        """Close the session."""
+        await self._session.close()
 
 
 def number_at(path: str, response: HttpResponse) -> float | None:

@@ -9,20 +9,21 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-import ssl
 from collections import Counter
-from collections.abc import Awaitable, Callable
-from typing import Final, NamedTuple
+from collections.abc import Callable
+from functools import partial
+from typing import Final, NamedTuple, Protocol
 
-import aiohttp
 from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
 from raftchaos.address import parse_address
+from raftchaos.model.http_requests import SequenceRequest
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
     ErrorStatus,
     ProbeFailure,
+    RequestFailure,
     ResponseTimeout,
     SenderOverloaded,
     SenderWithoutLease,
@@ -30,7 +31,17 @@ from raftchaos.model.state.probe_failures import (
     TooManyOpenRequests,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.service_client import ServiceClient, connect_failure, request_failure
+from raftchaos.probes.http_sequence import ExpectationCheck
+from raftchaos.probes.http_session import HttpSession
+from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.service_client import (
+    DNS_CACHE_SECONDS,
+    ServiceClient,
+    connect_failure,
+    fetch_secrets,
+    request_failure,
+)
 from raftchaos.threads import shielded
 
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
@@ -38,7 +49,9 @@ _MAX_SEND_DELAY_SECONDS: Final = 0.1
 
 A request that is further behind schedule is skipped, because its latency would mostly reflect this machine's delay.
 """
-_DNS_CACHE_SECONDS: Final = 1
+_HEADERS: Final = {"User-Agent": "raftchaos"}
+_MAX_UNSENT_REASONS: Final = 100
+"""The number of different reasons for unsent requests that are kept. A reason may quote a response."""
 _MIN_ERROR_STATUS: Final = 400
 
 
@@ -60,6 +73,16 @@ class RequestResult(NamedTuple):
         return bool(self.status) or self.failure is None
 
 
+class RecordWriter(Protocol):
+    """The writer of the records of a write audit."""
+
+    async def prepare(self) -> None:
+        """Do the work before a write that is not part of its latency. Raises ProbeUnavailableError."""
+
+    async def write(self) -> tuple[int, StoreFailure | None]:
+        """Write one record within the load's timeout. Return the HTTP status, and the failure or None."""
+
+
 class _DnsLookup(NamedTuple):
     """A cached DNS lookup, which may still be in progress."""
 
@@ -77,7 +100,8 @@ class LoadGenerator:
         *,
         access: ProbeAccess,
         has_lease: Callable[[], bool] = lambda: True,
-        write: Callable[[], Awaitable[tuple[int, StoreFailure | None]]] | None = None,
+        writer: RecordWriter | None = None,
+        key: str = "",
     ) -> None:
         """Create a generator, which sends nothing until `run` is called.
 
@@ -85,17 +109,24 @@ class LoadGenerator:
             on_result: Called once for each request, when the request has ended.
             has_lease: Returns whether this machine holds a lease, the cluster leader's time-limited permission to send
                 loads. No request is sent without a lease.
-            write: A function that performs one write in place of each request, for a load whose writes are verified
-                later. The function enforces its own timeout. It returns the HTTP status, and the failure or None.
+            writer: The object that performs a write in place of each request, if the load's writes are verified later.
+            key: The load's unique ID, which is needed to obtain its secrets.
         """
         self._load = load
         self._on_result = on_result
         self._has_lease = has_lease
-        self._write = write
+        self._writer = writer
+        self._needs_preparation = bool(load.login or load.secret_names())
+        self._session: HttpSession | None = None
+        if writer is None and load.url is not None:
+            self._session = HttpSession(
+                load.request_plan(), access, partial(fetch_secrets, access, key), reuse="pool", default_headers=_HEADERS
+            )
         self._client = ServiceClient(access)
         self._request_id_prefix = f"raftchaos-{secrets.token_hex(4)}"
         self._cached_lookup: _DnsLookup | None = None
-        self._open_requests: dict[int, float] = {}  # The scheduled times, by request number.
+        self._open_requests: dict[int, float | None] = {}
+        """The scheduled time of each open request by its number, or None while the request waits for the login."""
         self._setup_failure: ProbeFailure | None = None  # If this is set, no request can be sent.
         self.unsent_counts: Counter[ProbeFailure] = Counter()
         """The number of requests that this machine did not send, by reason.
@@ -105,24 +136,26 @@ class LoadGenerator:
 
     async def run(self, stop: asyncio.Event) -> None:
         """Send requests until `stop` is set, and then wait until every open request has ended."""
-        tls: ssl.SSLContext | bool = True
         try:
-            if (self._load.url or "").startswith("https:"):
-                tls = await self._client.tls_context(self._load)
+            if self._session is not None and self._session.plan.origin.startswith("https:"):
+                await self._session.client.tls_context(self._load)
         except ProbeUnavailableError as error:
             self._setup_failure = error.failure
-        http_session = self._client.create_session(tls, limit=0, ttl_dns_cache=_DNS_CACHE_SECONDS)
-        async with http_session as session, asyncio.TaskGroup() as group:
-            scheduler = group.create_task(self._schedule_requests(session, group))
-            await stop.wait()
-            scheduler.cancel()
+        try:
+            async with asyncio.TaskGroup() as group:
+                scheduler = group.create_task(self._schedule_requests(group))
+                await stop.wait()
+                scheduler.cancel()
+        finally:
+            if self._session is not None:
+                await self._session.close()
 
     def open_request_ages(self) -> list[float]:
         """Return the seconds that each open request has waited since its scheduled time."""
         now = asyncio.get_running_loop().time()
-        return [now - scheduled_at for scheduled_at in self._open_requests.values()]
+        return [now - scheduled_at for scheduled_at in self._open_requests.values() if scheduled_at is not None]
 
-    async def _schedule_requests(self, session: aiohttp.ClientSession, group: asyncio.TaskGroup) -> None:
+    async def _schedule_requests(self, group: asyncio.TaskGroup) -> None:
         loop = asyncio.get_running_loop()
         rate = self._load.requests_per_second
         started_at = loop.time()
@@ -139,53 +172,89 @@ class LoadGenerator:
             if self._setup_failure or not self._has_lease():
                 self.unsent_counts[self._setup_failure or SenderWithoutLease()] += 1
             elif len(self._open_requests) < limits.MAX_OPEN_LOAD_REQUESTS:
-                self._open_requests[request_number] = scheduled_at
-                group.create_task(self._send(session, request_number, scheduled_at))
+                self._open_requests[request_number] = None
+                group.create_task(self._send(request_number, scheduled_at))
             else:
                 self._on_result(
                     RequestResult(scheduled_at, delay, 0, TooManyOpenRequests(limits.MAX_OPEN_LOAD_REQUESTS))
                 )
             request_number += 1
 
-    async def _send(self, session: aiohttp.ClientSession, request_number: int, scheduled_at: float) -> None:
+    def _count_unsent(self, reason: ProbeFailure) -> None:
+        if reason in self.unsent_counts or len(self.unsent_counts) < _MAX_UNSENT_REASONS:
+            self.unsent_counts[reason] += 1
+
+    async def _send(self, request_number: int, scheduled_at: float) -> None:
+        try:
+            if self._needs_preparation:
+                scheduled_at += await self._prepare()
+            self._open_requests[request_number] = scheduled_at
+            result = await self._measure(request_number, scheduled_at)
+        except ProbeUnavailableError as error:
+            self._count_unsent(error.failure)
+        else:
+            self._on_result(result)
+        finally:
+            del self._open_requests[request_number]
+
+    async def _prepare(self) -> float:
+        """Wait for the secrets and the login, and return the seconds that this took. They are not part of the latency.
+
+        Raises:
+            ProbeUnavailableError: The request cannot be sent.
+        """
         loop = asyncio.get_running_loop()
-        load = self._load
+        started_at = loop.time()
+        if self._writer is not None:
+            await self._writer.prepare()
+        elif self._session is not None:
+            await self._session.prepare(self._load.timeout_seconds)
+        if not self._has_lease():
+            raise ProbeUnavailableError(SenderWithoutLease())
+        return loop.time() - started_at
+
+    async def _measure(self, request_number: int, scheduled_at: float) -> RequestResult:
+        """Send a request and return its result. Raises ProbeUnavailableError if this machine is to blame."""
         status = 0
         failure: ProbeFailure | None = None
         seconds_held_open = 0.0
-        try:
-            async with asyncio.timeout_at(None if self._write else scheduled_at + load.timeout_seconds) as deadline:
-                if self._write is not None:
-                    status, failure = await self._write()
-                elif load.url is None:
+        if self._writer is not None:
+            status, failure = await self._writer.write()
+        elif self._session is not None:
+            status, failure = await self._send_http(self._session, request_number, scheduled_at)
+        else:
+            try:
+                async with asyncio.timeout_at(scheduled_at + self._load.timeout_seconds) as deadline:
                     seconds_held_open = await self._check_tcp(deadline)
-                else:
-                    status = await self._send_http(session, load.url, f"{self._request_id_prefix}-{request_number}")
-                    failure = ErrorStatus(status) if status >= _MIN_ERROR_STATUS else None
-        except TimeoutError:
-            failure = ResponseTimeout(load.timeout_seconds)
-        except (aiohttp.ClientError, OSError, ValueError) as error:
-            if local_failure := self._client.local_failure(getattr(error, "os_error", error)):
-                self.unsent_counts[local_failure] += 1
-                return
-            if isinstance(error, aiohttp.ClientError | ValueError):
-                failure = request_failure(error)
-            else:
+            except TimeoutError:
+                failure = ResponseTimeout(self._load.timeout_seconds)
+            except OSError as error:
+                if local_failure := self._client.local_failure(error):
+                    raise ProbeUnavailableError(local_failure) from None
                 failure = connect_failure(error)
-        finally:
-            del self._open_requests[request_number]
-        self._on_result(RequestResult(scheduled_at, loop.time() - scheduled_at - seconds_held_open, status, failure))
+            except ValueError as error:  # The host name cannot be encoded.
+                failure = request_failure(error)
+        latency_seconds = asyncio.get_running_loop().time() - scheduled_at - seconds_held_open
+        return RequestResult(scheduled_at, latency_seconds, status, failure)
 
-    async def _send_http(self, session: aiohttp.ClientSession, url: str, request_id: str) -> int:
-        load = self._load
-        literal_headers = {name: value for name, value in (load.headers or {}).items() if isinstance(value, str)}
-        headers = {"User-Agent": "raftchaos", **literal_headers, "X-Request-ID": request_id}
-        async with session.request(
-            load.method, url, headers=headers, data=load.body, allow_redirects=False
-        ) as response:
-            async for _ in response.content.iter_any():
-                pass
-            return response.status
+    async def _send_http(
+        self, session: HttpSession, request_number: int, scheduled_at: float
+    ) -> tuple[int, ProbeFailure | None]:
+        iteration = session.begin()
+        failure: ProbeFailure | None
+        try:
+            async with asyncio.timeout_at(scheduled_at + self._load.timeout_seconds):
+                failure = await iteration.run(
+                    self._check_response, request_id=f"{self._request_id_prefix}-{request_number}"
+                )
+        except TimeoutError:
+            failure = iteration.name_request(ResponseTimeout(self._load.timeout_seconds))
+        return iteration.status, failure
+
+    def _check_response(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+        if self._load.login or self._load.sequence:
+            return ExpectationCheck(ResponseChecker(), len(self._load.sequence or [request]))(index, request, response)
+        return ErrorStatus(response.status) if response.status >= _MIN_ERROR_STATUS else None
 
     async def _check_tcp(self, deadline: asyncio.Timeout) -> float:
         """Connect to the service, and return how many seconds the connection was then held open.
@@ -194,7 +263,7 @@ class LoadGenerator:
         time is not part of the service's latency.
         """
         now = asyncio.get_running_loop().time()
-        if self._cached_lookup is None or now - self._cached_lookup.started_at > _DNS_CACHE_SECONDS:
+        if self._cached_lookup is None or now - self._cached_lookup.started_at > DNS_CACHE_SECONDS:
             host, port = parse_address(self._load.address or "")
             self._cached_lookup = _DnsLookup(now, asyncio.ensure_future(self._client.resolve(host, port)))
         addresses = await shielded(self._cached_lookup.addresses)

@@ -47,7 +47,8 @@ class _RunningLoad:
             self._record_result,
             access=access,
             has_lease=has_lease,
-            write=None if audit is None else audit.write,
+            writer=audit,
+            key=key,
         )
         self._request_count = 0
         self._failure_count = 0
@@ -119,7 +120,7 @@ class LoadRunner:
             self._withdrawn_audits.append((key, task))
         for key, audit_request in assignments.items():
             if key not in self._audits:
-                audit = WriteAuditRecorder(audit_request, self._access, self._has_lease)
+                audit = WriteAuditRecorder(audit_request, self._access, self._has_lease, key)
                 self._audits[key] = audit, asyncio.create_task(audit.run())
             audit, _ = self._audits[key]
             audit.update(audit_request)

@@ -5,7 +5,7 @@ secrets, run commands, count processes, and list pods with raftchaos's Kubernete
 
 The sandboxed process sends only a probe's *key* (its unique ID). The operation and its arguments come from the probe's
 definition in the experiment, so the sandboxed process cannot choose them. That process receives only the data that the
-probe needs.
+probe needs. A *load*, which is a stream of requests, obtains its secrets in the same way.
 """
 
 from __future__ import annotations
@@ -21,15 +21,17 @@ from msgspec import convert
 
 from raftchaos.errors import RaftchaosError
 from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
 from raftchaos.model.probes.kubernetes import KubernetesParameters
 from raftchaos.model.probes.process import ProcessParameters
+from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
-from raftchaos.probes.secret_files import read_secret_headers
+from raftchaos.probes.secret_files import read_secrets
 from raftchaos.safe_regex import matches_shell_pattern
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
@@ -39,11 +41,15 @@ _MAX_OUTPUT_BYTES: Final = 64 * 1024
 
 
 class PrivilegedOperation:
-    """The privileged operation of one probe. Only one call runs at a time."""
+    """The privileged operation of one probe or load. Only one call runs at a time."""
 
-    def __init__(self, probe: ResolvedProbe, policy: ProbePolicy) -> None:
+    def __init__(self, owner: ResolvedProbe | LoadParameters, policy: ProbePolicy) -> None:
         self._policy = policy
-        self._parameters = convert(probe.parameters, probe_type(probe.type).parameters)
+        self._parameters: SpecModel
+        if isinstance(owner, ResolvedProbe):
+            self._parameters = convert(owner.parameters, probe_type(owner.type).parameters)
+        else:
+            self._parameters = owner
         self._thread = DedicatedThread("the probe's privileged operation")
         self._command_lock = asyncio.Lock()
 
@@ -51,8 +57,8 @@ class PrivilegedOperation:
         """Perform the operation for the probe with this key. Raises ProbeUnavailableError or OSError.
 
         Returns:
-            Depending on the probe type: an exit code and output, a number of processes, a list of pods, or secret
-            headers.
+            Depending on the probe type: an exit code and output, a number of processes, a list of pods, or secrets
+            by name.
         """
         parameters = self._parameters
         try:
@@ -63,8 +69,8 @@ class PrivilegedOperation:
                 return await self._thread.run(count_processes, parameters.name, parameters.command_line)
             if isinstance(parameters, KubernetesParameters):
                 return await self._thread.run(list_pod_statuses, parameters)
-            if isinstance(parameters, WebParameters):
-                return await self._thread.run(read_secret_headers, self._policy.secret_dir, parameters)
+            if isinstance(parameters, WebParameters | LoadParameters):
+                return await self._thread.run(read_secrets, self._policy.secret_dir, parameters)
         except RaftchaosError as error:
             raise ProbeUnavailableError(HelperFailed(str(error))) from None
         raise ProbeUnavailableError(HelperFailed("this probe has no privileged operation"))

@@ -1,11 +1,10 @@
-"""Reads an HTTP response into text of limited size, with the request's secrets redacted."""
+"""Reads an HTTP response into text of limited size."""
 
 from __future__ import annotations
 
 import codecs
 import contextlib
 import zlib
-from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -13,7 +12,6 @@ from multidict import CIMultiDict
 
 from raftchaos import limits
 
-_REDACTED: Final = "***"
 _WBITS_GZIP_OR_ZLIB: Final = 32 + zlib.MAX_WBITS
 """The `wbits` value with which zlib accepts both the gzip and the zlib format."""
 _COMPRESSED_ENCODINGS: Final = ("gzip", "x-gzip", "deflate")
@@ -38,22 +36,29 @@ class HttpResponse(NamedTuple):
     """Whether `text` is the entire body."""
 
 
-async def read_response(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> HttpResponse:
-    """Read the beginning of a response, and redact `secrets`, because the response may be shown to users.
-
-    Any aiohttp error propagates to the caller.
-    """
+async def read_response(response: aiohttp.ClientResponse) -> HttpResponse:
+    """Read the beginning of a response. Any aiohttp error propagates to the caller."""
     body = bytearray()
     while len(body) < limits.MAX_PROBE_BODY_BYTES and (
         chunk := await response.content.read(limits.MAX_PROBE_BODY_BYTES - len(body))
     ):
         body += chunk
     text, is_complete = _decode_body(response, bytes(body), response.content.at_eof())
-    headers = CIMultiDict(response.headers)
-    for secret in secrets:
-        text = text.replace(secret, _REDACTED)
-        headers = CIMultiDict((name, value.replace(secret, _REDACTED)) for name, value in headers.items())
-    return HttpResponse(response.status, headers, text, is_complete)
+    return HttpResponse(response.status, CIMultiDict(response.headers), text, is_complete)
+
+
+async def drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
+    """Receive a whole response, but keep nothing of its body."""
+    async for _ in response.content.iter_any():
+        pass
+    return HttpResponse(response.status, CIMultiDict(response.headers), "", is_complete=False)
+
+
+async def read_and_drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
+    """Receive a whole response, and keep the beginning of its body."""
+    beginning = await read_response(response)
+    await drain_response(response)
+    return beginning
 
 
 def _decode_body(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:

@@ -120,11 +120,13 @@ def create_prober(probe: ResolvedProbe, access: ProbePolicy | ProbeAccess) -> Pr
 
 
 async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> ProbeResult:
-    """Run a probe once, within its timeout."""
+    """Run a probe once, within its timeout. Its preparation, such as a login, is not timed."""
     started_at = time.monotonic()
     prober.measured_value = None
     prober.key = key
     try:
+        await prober.prepare(probe.timeout_seconds)
+        started_at = time.monotonic()
         async with asyncio.timeout(probe.timeout_seconds) as prober.timeout:
             failure = await prober.check()
     except ProbeUnavailableError as error:
@@ -147,7 +149,7 @@ def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: floa
     operation = prober.pending_operation()
     if operation is not None:
         return MeasurementTimeout(probe.timeout_seconds, operation)
-    return ResponseTimeout(probe.timeout_seconds)
+    return prober.attribute_timeout(ResponseTimeout(probe.timeout_seconds))
 
 
 async def run_probes(channel: MainProcessChannel, access: ProbeAccess) -> None:

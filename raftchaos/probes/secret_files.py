@@ -1,6 +1,13 @@
-"""Reads secrets from raftchaos's secret directory, so that probes can send them in HTTP headers.
+"""Reads the secrets that probes and loads refer to with `{valueFrom: NAME}`.
 
-A *probe* is a repeated check of a service, such as an HTTP request.
+Secrets are files in the directory that a peer is given with `--secrets DIR`. The path of a file decides where its
+content may be sent:
+
+- `DIR/HOST/NAME` is for HTTPS requests to that host, such as `DIR/shop.example/token`.
+- `DIR/HOST:PORT/NAME` is for plain HTTP requests to that port of this machine, such as `DIR/127.0.0.1:3000/password`.
+  The port matters, because any user of the machine can listen on another one.
+
+A file holds one line of printable ASCII characters.
 """
 
 from __future__ import annotations
@@ -11,17 +18,26 @@ from yarl import URL
 
 from raftchaos import limits
 from raftchaos.files import read_regular_file
-from raftchaos.model.probes.base import SecretReference, WebParameters
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.schema.error_text import format_expectation
 from raftchaos.model.state.probe_failures import HelperFailed, SecretUnavailable
 from raftchaos.probes.base import ProbeUnavailableError
 
 
-def read_secret_headers(secret_dir: Path | None, parameters: WebParameters) -> dict[str, str]:
-    """Return the request headers that refer to secret files, with the content of each file as the value.
+def secret_folder_name(url: str) -> str:
+    """Return the name of the folder, within a peer's secret directory, that holds the secrets for a URL."""
+    parsed_url = URL(url)
+    if parsed_url.scheme == "https":
+        return parsed_url.host or ""
+    return f"{parsed_url.host_subcomponent}:{parsed_url.port}"
 
-    A request can use only the secrets in the subdirectory that is named after its host. Without this restriction, the
-    author of an experiment could send any secret to a host that they control.
+
+def read_secrets(secret_dir: Path | None, parameters: WebParameters | LoadParameters) -> dict[str, str]:
+    """Return the content of each secret file that a probe or load refers to, by name.
+
+    A request can use only the secrets in the folder that is named after its host. Without this restriction, the author
+    of an experiment could send any secret to a host that they control.
 
     Raises:
         ProbeUnavailableError: The parameters are invalid, or a secret is missing or malformed.
@@ -31,13 +47,8 @@ def read_secret_headers(secret_dir: Path | None, parameters: WebParameters) -> d
         raise ProbeUnavailableError(
             HelperFailed(f"the probe's parameters are inconsistent, expected {format_expectation(violation)}")
         )
-    host = URL(parameters.url).host or ""
-    headers = (parameters.headers or {}).items()
-    return {
-        name: _read_secret(secret_dir, host, value.value_from)
-        for name, value in headers
-        if isinstance(value, SecretReference)
-    }
+    folder_name = secret_folder_name(parameters.url or "")
+    return {name: _read_secret(secret_dir, folder_name, name) for name in sorted(parameters.secret_names())}
 
 
 def _read_secret(secret_dir: Path | None, host: str, name: str) -> str:

@@ -15,15 +15,17 @@ import errno
 import functools
 import socket
 import ssl
-from collections.abc import AsyncIterator, Sequence
-from typing import Any, Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from typing import Any, Final, Literal, NamedTuple
 
 import aiohttp
 from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
+from multidict import CIMultiDict
 
 from raftchaos.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.model.explore.findings import PROBE_HEADER
+from raftchaos.model.http_requests import RequestPlan
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.state.probe_failures import (
@@ -45,6 +47,7 @@ from raftchaos.model.state.probe_failures import (
     TunnelRejected,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.redaction import redact_response
 from raftchaos.probes.response import HttpResponse, read_response
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
 from raftchaos.threads import DedicatedThread
@@ -67,6 +70,28 @@ If the server is a proxy, it needs this time to discover that its backend is dow
 """
 _HAPPY_EYEBALLS_DELAY_SECONDS: Final = 0.25
 """The delay before the next address is tried in parallel, as RFC 8305 recommends."""
+DNS_CACHE_SECONDS: Final = 1
+"""The time for which a load reuses the result of a DNS lookup."""
+PROBE_HEADERS: Final[Mapping[str, str]] = {
+    # Ask for an uncompressed response, because a compressed body can expand to a thousand times its size.
+    "Accept-Encoding": "identity",
+    "User-Agent": "raftchaos",
+    PROBE_HEADER: "1",
+}
+"""The default headers of a probe's requests."""
+
+ConnectionReuse = Literal["never", "keepAlive", "pool"]
+"""Whether each request opens a connection, all use a single one, or concurrent requests share a pool."""
+ResponseReader = Callable[[aiohttp.ClientResponse], Awaitable[HttpResponse]]
+
+
+class HttpRequest(NamedTuple):
+    """A request that is ready to be sent. Any part of it may contain secrets."""
+
+    method: str
+    url: str
+    headers: CIMultiDict[str]
+    body: str | None
 
 
 class ServiceUnreachableError(Exception):
@@ -79,6 +104,15 @@ class ServiceUnreachableError(Exception):
 
 class _ClosedAfterAcceptError(ConnectionError):
     """The server closed a new connection before anything was sent."""
+
+
+async def fetch_secrets(access: ProbeAccess, key: str) -> dict[str, str]:
+    """Return the secrets of the probe or load with this key, by name. Raises ProbeUnavailableError."""
+    try:
+        secrets: dict[str, str] = await access.run_privileged(key)
+    except OSError as error:
+        raise ProbeUnavailableError(HelperFailed(str(error))) from None
+    return secrets
 
 
 def connect_failure(error: OSError) -> NetworkFailure:
@@ -139,7 +173,8 @@ class ServiceClient:
         self._lookup_lock = asyncio.Lock()
         self._awaiting_secrets = False
         self._tls: ssl.SSLContext | None = None
-        self._keep_alive_session: aiohttp.ClientSession | None = None
+        self._tls_lock = asyncio.Lock()
+        self._lasting_session: aiohttp.ClientSession | None = None
 
     @property
     def pending_operation(self) -> PendingOperation | None:
@@ -220,89 +255,96 @@ class ServiceClient:
 
     @contextlib.asynccontextmanager
     async def _session_for_request(
-        self, tls: ssl.SSLContext | bool, keep_alive: bool
+        self, tls: ssl.SSLContext | bool, reuse: ConnectionReuse
     ) -> AsyncIterator[aiohttp.ClientSession]:
-        if not keep_alive:
+        if reuse == "never":
             async with self.create_session(tls, force_close=True, use_dns_cache=False) as session:
                 yield session
             return
-        if self._keep_alive_session is None:
-            self._keep_alive_session = self.create_session(tls, limit=1, keepalive_timeout=_KEEP_ALIVE_SECONDS)
-        yield self._keep_alive_session
+        if self._lasting_session is None and reuse == "pool":
+            self._lasting_session = self.create_session(tls, limit=0, ttl_dns_cache=DNS_CACHE_SECONDS)
+        elif self._lasting_session is None:
+            self._lasting_session = self.create_session(tls, limit=1, keepalive_timeout=_KEEP_ALIVE_SECONDS)
+        yield self._lasting_session
 
     async def close(self) -> None:
-        """Close the keep-alive connection, if there is one."""
-        if self._keep_alive_session is not None:
-            await self._keep_alive_session.close()
+        """Close the connections that were kept open. A later request opens a new one."""
+        if (session := self._lasting_session) is not None:
+            self._lasting_session = None
+            await session.close()
 
-    async def fetch(
+    async def send(
         self,
-        parameters: WebParameters,
-        url: str,
-        method: str = "GET",
-        body: str | None = None,
-        *,
-        key: str = "",
-        keep_alive: bool = False,
+        settings: WebParameters | RequestPlan,
+        request: HttpRequest,
+        reuse: ConnectionReuse = "never",
+        read: ResponseReader = read_response,
     ) -> HttpResponse:
-        """Send one HTTP request, and read the beginning of the response.
+        """Send one HTTP request, and read its response with `read`.
 
         Args:
-            key: The probe's unique ID, which is needed to obtain the probe's secrets.
-            keep_alive: Whether to keep the connection open for the next request.
+            settings: The TLS settings and the HTTP proxy.
 
         Raises:
             ServiceUnreachableError: The service could not be reached, or did not respond with HTTP.
             ProbeUnavailableError: This machine could not send the request.
         """
-        # Ask for an uncompressed response, because a compressed body can expand to a thousand times its size.
-        headers = {"Accept-Encoding": "identity", "User-Agent": "raftchaos", PROBE_HEADER: "1"}
-        headers |= {name: value for name, value in (parameters.headers or {}).items() if isinstance(value, str)}
-        secret_headers = await self._fetch_secret_headers(parameters, key)
-        tls = await self.tls_context(parameters) if url.startswith("https:") else True
-        options: dict[str, Any] = {"allow_redirects": False, "proxy": parameters.proxy_url}
+        tls = await self.tls_context(settings) if request.url.lower().startswith("https:") else True
+        options: dict[str, Any] = {"allow_redirects": False, "proxy": settings.proxy_url}
         try:
             async with (
-                self._session_for_request(tls, keep_alive) as session,
-                session.request(method, url, headers=headers | secret_headers, data=body, **options) as raw_response,
+                self._session_for_request(tls, reuse) as session,
+                session.request(
+                    request.method, request.url, headers=request.headers, data=request.body, **options
+                ) as raw_response,
             ):
-                # Redact only the credential itself, without a scheme such as "Bearer".
-                secrets = [secret.split(maxsplit=1)[-1] for secret in secret_headers.values()]
-                response = await read_response(raw_response, secrets)
+                response = await read(raw_response)
                 raw_response.close()  # Discard the rest of the body.
                 return response
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            self._raise_if_local_problem(getattr(error, "os_error", error))
+            cause = getattr(error, "os_error", error)
+            if reuse != "pool":
+                self._raise_if_local_problem(cause)
+            elif failure := self.local_failure(cause):
+                # Requests overlap here, so a DNS lookup in progress says nothing about the cause of this error.
+                raise ProbeUnavailableError(failure) from None
             raise ServiceUnreachableError(request_failure(error)) from None
 
-    async def _fetch_secret_headers(self, parameters: WebParameters, key: str) -> dict[str, str]:
-        """Return the headers whose values come from secret files on this machine."""
-        self._awaiting_secrets = parameters.uses_secret
-        if not self._awaiting_secrets:
-            return {}
-        try:
-            headers: dict[str, str] = await self._access.run_privileged(key)
-        except OSError as error:
-            raise ProbeUnavailableError(HelperFailed(str(error))) from None
-        self._awaiting_secrets = False
-        return headers
+    async def fetch(self, parameters: WebParameters, url: str, *, key: str = "") -> HttpResponse:
+        """Send a GET request with the headers of a probe, and read the beginning of the response. Raises like `send`.
 
-    async def tls_context(self, parameters: WebParameters | LoadParameters) -> ssl.SSLContext:
+        Args:
+            key: The probe's unique ID, which is needed to obtain the probe's secrets.
+        """
+        self._awaiting_secrets = bool(parameters.secret_names())
+        secrets = await fetch_secrets(self._access, key) if self._awaiting_secrets else {}
+        self._awaiting_secrets = False
+        headers = CIMultiDict(PROBE_HEADERS)
+        for name, value in (parameters.headers or {}).items():
+            headers[name] = value if isinstance(value, str) else secrets[value.value_from]
+        response = await self.send(parameters, HttpRequest("GET", url, headers, None))
+        return redact_response(response, secrets.values())
+
+    async def tls_context(self, settings: WebParameters | LoadParameters | RequestPlan) -> ssl.SSLContext:
         """Return the TLS context, and load its CA certificates on first use. Raises ProbeUnavailableError."""
-        if self._tls is None:
-            ca_certificates = ""
-            protects_secret = isinstance(parameters, WebParameters) and parameters.uses_secret
-            try:
-                if parameters.verify:
-                    ca_certificates = await self._certificate_worker.run(
-                        read_ca_certificates, parameters.ca_file or "", protects_secret
-                    )
-                self._tls = _create_tls_context(ca_certificates, parameters.verify)
-            except OSError as error:
-                raise ProbeUnavailableError(
-                    CertificatesUnreadable(parameters.ca_file, error.strerror or str(error))
-                ) from None
-        return self._tls
+        async with self._tls_lock:
+            if self._tls is None:
+                self._tls = await self._load_tls_context(settings)
+            return self._tls
+
+    async def _load_tls_context(self, settings: WebParameters | LoadParameters | RequestPlan) -> ssl.SSLContext:
+        ca_certificates = ""
+        protects_secret = bool(settings.secret_names())
+        try:
+            if settings.verify:
+                ca_certificates = await self._certificate_worker.run(
+                    read_ca_certificates, settings.ca_file or "", protects_secret
+                )
+            return _create_tls_context(ca_certificates, settings.verify)
+        except OSError as error:
+            raise ProbeUnavailableError(
+                CertificatesUnreadable(settings.ca_file, error.strerror or str(error))
+            ) from None
 
     def _create_socket(self, address_info: AddrInfoType) -> socket.socket:
         """Return a socket that has started to connect to a resolved address.

@@ -35,6 +35,8 @@ class _OnDemandProcess(ChildProcess):
 
     def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
         options = [*options, "--link-local"] if policy.allow_link_local else options
+        if policy.secret_dir is not None:
+            options = [*options, f"--secrets={policy.secret_dir.absolute()}"]
         # `--closed` names a local port to which the child process must not connect.
         options = [*options, *(f"--closed={port}" for port in sorted(policy.blocked_ports))]
         command = spawn.python_command("-m", "raftchaos.probes", *options)
@@ -87,10 +89,7 @@ class ProbeProcess(_OnDemandProcess):
         policy: ProbePolicy,
         on_result: Callable[[ProbeResult], None],
     ) -> None:
-        directory_options = {"--plugins": policy.plugin_dir, "--secrets": policy.secret_dir}
-        options = [
-            f"{name}={directory.absolute()}" for name, directory in directory_options.items() if directory is not None
-        ]
+        options = [] if policy.plugin_dir is None else [f"--plugins={policy.plugin_dir.absolute()}"]
         super().__init__("probes", clock, options, policy)
         self._on_result = on_result
         self._probes: Mapping[str, ResolvedProbe] = {}

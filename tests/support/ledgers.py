@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
@@ -16,14 +17,15 @@ from raftchaos.probes.write_audit import recorder
 
 
 async def write_and_verify(
-    load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None
+    load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None, secret_dir: Path | None = None
 ) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
     settings = WriteAuditRequest(load, 1, False, 20.0)
-    audit = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy()), lambda: True)
+    audit = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy(secret_dir=secret_dir), load), lambda: True)
     task = asyncio.create_task(audit.run())
     try:
         for _ in range(writes):
+            await audit.prepare()
             await audit.write()
         between()
         audit.update(replace(settings, is_due=True))

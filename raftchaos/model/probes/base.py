@@ -206,11 +206,6 @@ class WebParameters(SpecModel):
         "server's name.",
     ] = None
 
-    @property
-    def uses_secret(self) -> bool:
-        """Whether any request refers to a secret file."""
-        return bool(self.secret_names())
-
     def secret_names(self) -> set[str]:
         """Return the names of the secret files that the requests refer to."""
         return {value.value_from for value in (self.headers or {}).values() if isinstance(value, SecretReference)}
@@ -218,7 +213,7 @@ class WebParameters(SpecModel):
     def validate(self) -> Violation | None:
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
-        if not self.uses_secret:
+        if not self.secret_names():
             return None
         return validate_secret_transport(self.url, self.headers or {}, verify=self.verify, proxy_url=self.proxy_url)
 

@@ -184,6 +184,12 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return "this machine was too busy to send the requests in time"
         case probe_failures.SenderWithoutLease():
             return "this node has no lease (permission from the leader to continue)"
+        case probe_failures.CaptureFailed():
+            return f'the response (status {failure.status}) has no value to capture as "{failure.name}"'
+        case probe_failures.SequenceFailed():
+            return f"request {failure.number} ({failure.request}): {_describe(failure.cause)}"
+        case probe_failures.LoginFailed():
+            return f"the login failed at {failure.request}: {_describe(failure.cause)}"
         case probe_failures.NothingToVerify():
             return f"no write was confirmed: {_describe(failure.cause) if failure.cause else 'none was sent'}"
         case probe_failures.ReadBackFailed():

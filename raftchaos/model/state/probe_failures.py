@@ -12,8 +12,8 @@ replicated log and in JSON. There are two families:
 - A `MeasurementFailure` says nothing about the service, because raftchaos could not check the service.
 
 Failures come from a sandboxed process that reads untrusted responses, and they end up in the replicated log and in
-reports. Their size is therefore bounded (see `FailureText`). They never hold the URL, headers or body of a request,
-which may contain secrets.
+reports. Their size is therefore bounded (see `FailureText`). They never hold the query, headers or body of a
+request, which may contain secrets.
 
 To add a kind, define its struct here, add it to `ProbeFailure`, and give it a message in
 `raftchaos.model.reasons.probe_failure_text`; mypy reports an error if the message is missing. Codes and field names are
@@ -35,7 +35,7 @@ MAX_FAILURE_BYTES: Final = 4 * MAX_TEXT_BYTES
 """The size limit of an encoded failure. It is large enough for three strings, the code and the field names."""
 MAX_EXCERPT_LENGTH: Final = 60
 """The number of characters that a failure quotes from a response: enough to recognize the response in one line."""
-_ELLIPSIS: Final = "…"
+ELLIPSIS: Final = "…"
 
 FailureText = Annotated[str, Meta(max_length=MAX_TEXT_BYTES)]
 """A string in a failure.
@@ -57,8 +57,8 @@ def truncate_text(text: str) -> str:
     encoded = text.encode("utf-8", "replace")
     if len(encoded) <= MAX_TEXT_BYTES:
         return encoded.decode()
-    prefix = encoded[: MAX_TEXT_BYTES - len(_ELLIPSIS.encode())]
-    return prefix.decode("utf-8", "ignore") + _ELLIPSIS
+    prefix = encoded[: MAX_TEXT_BYTES - len(ELLIPSIS.encode())]
+    return prefix.decode("utf-8", "ignore") + ELLIPSIS
 
 
 def _truncate_texts(texts: tuple[str, ...]) -> tuple[str, ...]:
@@ -79,7 +79,7 @@ def excerpt(text: str) -> str:
     line = " ".join(text[: 4 * MAX_EXCERPT_LENGTH].split())
     if len(line) <= MAX_EXCERPT_LENGTH:
         return line
-    return line[:MAX_EXCERPT_LENGTH] + _ELLIPSIS
+    return line[:MAX_EXCERPT_LENGTH] + ELLIPSIS
 
 
 class _TaggedFailure(Record, frozen=True, tag_field="code"):
@@ -396,10 +396,10 @@ class CertificatesUnreadable(MeasurementFailure, frozen=True, tag="certificatesU
 
 
 class SecretUnavailable(MeasurementFailure, frozen=True, tag="secretUnavailable"):
-    """The peer cannot provide the secret `name` for a request header.
+    """The peer cannot provide the secret `name` for a request.
 
-    `host` is the host to which the request is sent. If the secret's file is unreadable, `error` is the operating
-    system's message.
+    `host` is the folder of the request's host; for plain HTTP, it includes the port. If the secret's file is
+    unreadable, `error` is the operating system's message.
     """
 
     host: FailureText
@@ -579,15 +579,54 @@ class SenderWithoutLease(MeasurementFailure, frozen=True, tag="senderWithoutLeas
     """The request was not sent, because this node has no lease (a time-limited permission from the leader)."""
 
 
-StoreFailure = (
-    ResponseTimeout
-    | NetworkFailure
-    | ErrorStatus
-    | StoreRequestFailed
-    | StoreTlsFailed
+# A request of a sequence or login failed.
+
+
+class CaptureFailed(ServiceFailure, frozen=True, tag="captureFailed"):
+    """The response has no usable value for the capture `name`. The body is not quoted, because it may hold a token."""
+
+    name: FailureText
+    status: Count
+
+
+RequestFailure = ResponseTimeout | NetworkFailure | SlowResponse | ResponseFailure | ErrorStatus | CaptureFailed
+"""A failure of the service to answer one HTTP request as expected."""
+
+
+class SequenceFailed(ServiceFailure, frozen=True, tag="sequenceFailed"):
+    """A request of a sequence failed. `number` is its position, starting at 1."""
+
+    number: Count
+    request: FailureText
+    """The method and path as the document declares them, such as `POST /cart/${cart}`."""
+    cause: RequestFailure
+
+
+class LoginFailed(MeasurementFailure, frozen=True, tag="loginFailed"):
+    """No login has succeeded yet, so it is unknown how the service treats users who are logged in."""
+
+    request: FailureText
+    cause: RequestFailure
+
+
+SessionFailure = (
+    LoginFailed
+    | SecretUnavailable
     | CertificatesUnreadable
     | HelperFailed
-    | SenderWithoutLease
+    | MeasurementTimeout
+    | AddressForbidden
+    | LocalNetworkError
+    | ResolverFailed
+    | EvaluationTimeout
+    | PatternTooExpensive
+    | BodyPartlySearched
+    | JsonBodyTooLarge
+)
+"""A reason why an HTTP request could not be sent, or why its response could not be evaluated."""
+
+StoreFailure = (
+    RequestFailure | SequenceFailed | SessionFailure | StoreRequestFailed | StoreTlsFailed | SenderWithoutLease
 )
 """A failure of one attempt to write to, or read from, the store of a write audit."""
 
@@ -689,6 +728,9 @@ ProbeFailure = (
     | StoreTlsFailed
     | SenderOverloaded
     | SenderWithoutLease
+    | CaptureFailed
+    | SequenceFailed
+    | LoginFailed
     | NothingToVerify
     | ReadBackFailed
     | ReadBackTimeout

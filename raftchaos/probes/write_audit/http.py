@@ -9,21 +9,56 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
+from functools import partial
 from typing import Final
 
 import aiohttp
+from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.model.http_requests import SequenceRequest, split_origin
 from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.probes.base import SecretReference
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.model.state.probe_failures import ErrorStatus
+from raftchaos.model.state.probe_failures import ErrorStatus, RequestFailure
 from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.http_sequence import ExpectationCheck
+from raftchaos.probes.http_session import HttpSession
+from raftchaos.probes.response import HttpResponse, drain_response
+from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.service_client import HttpRequest, fetch_secrets
 from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
 
 _MAX_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 _SUCCESS_STATUSES: Final = range(200, 300)
 _NOT_FOUND_STATUSES: Final = (404, 410)
+_HEADERS: Final = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
+
+_Fields = Mapping[str, str | SecretReference]
+
+
+def open_http_stores(
+    load: LoadParameters, read_url: str, audit_id: str, access: ProbeAccess, key: str
+) -> tuple[HttpStore, HttpStore]:
+    """Return the clients for writing and for reading. They share one login, unless they use different origins."""
+    plan = load.request_plan()
+    # Headers that name a record belong to writes only, not to the login or to reads.
+    plan = plan._replace(headers={name: value for name, value in plan.headers.items() if not _names_record(value)})
+    read_secrets = partial(fetch_secrets, access, key)
+    write_session = HttpSession(plan, access, read_secrets, reuse="pool", default_headers=_HEADERS)
+    read_session = write_session
+    read_origin, _ = split_origin(read_url)
+    if read_origin != plan.origin:  # Validation ensures that such a load has neither a login nor secrets.
+        read_session = HttpSession(plan._replace(origin=read_origin), access, read_secrets, default_headers=_HEADERS)
+    return (
+        HttpStore(load.url or "", load, audit_id, access, write_session, is_writer=True),
+        HttpStore(read_url, load, audit_id, access, read_session, is_writer=False),
+    )
+
+
+def _names_record(value: str | SecretReference) -> bool:
+    return isinstance(value, str) and RECORD_PLACEHOLDER in value
 
 
 class HttpStore(Store):
@@ -37,12 +72,22 @@ class HttpStore(Store):
     records. Its response may be only one page of the list, so `reads_all_records` is false in that case.
     """
 
-    def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
+    def __init__(
+        self,
+        url: str,
+        load: LoadParameters,
+        audit_id: str,
+        access: ProbeAccess,
+        session: HttpSession,
+        *,
+        is_writer: bool,
+    ) -> None:
         super().__init__(url, load, audit_id, access)
         self.preserves_order = load.ledger is not None and load.ledger.ordered
         self.reads_all_records = RECORD_PLACEHOLDER in url
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
-        self._session: aiohttp.ClientSession | None = None
+        self._session = session
+        self._is_writer = is_writer
 
     def _insert_record_name(self, text: str, number: int) -> str:
         """Replace the placeholder in `text` with the name of a record.
@@ -52,34 +97,42 @@ class HttpStore(Store):
         """
         return text.replace(RECORD_PLACEHOLDER, f"{self.audit_id}-{number}-r")
 
-    async def _request(self, number: int, *, is_write: bool) -> aiohttp.ClientResponse:
-        if is_write:
-            method = self.load.method
-            body = self.load.body
-        else:
-            method = "GET"
-            body = None
-        tls = await self.tls_context() if self.url.startswith("https:") else True
-        if self._session is None:
-            self._session = self.client.create_session(tls, limit=0, ttl_dns_cache=1)
-        headers = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
-        for name, value in (self.load.headers or {}).items():
-            if isinstance(value, str) and (is_write or RECORD_PLACEHOLDER not in value):
-                headers[name] = self._insert_record_name(value, number)
-        headers["X-Request-ID"] = f"{self.audit_id}-{method}-{number}"
-        url = self._insert_record_name(self.url, number)
-        data = body and self._insert_record_name(body, number)
-        return await self._session.request(method, url, headers=headers, data=data, allow_redirects=False)
+    def _insert_into_fields(self, fields: _Fields, number: int) -> dict[str, str | SecretReference]:
+        return {
+            name: self._insert_record_name(value, number) if isinstance(value, str) else value
+            for name, value in fields.items()
+        }
+
+    def _write_request(self, request: SequenceRequest, number: int) -> SequenceRequest:
+        """Return a request of the load with the name of a record inserted."""
+        record_headers = {name: value for name, value in (self.load.headers or {}).items() if _names_record(value)}
+        return replace(
+            request,
+            path=self._insert_record_name(request.path, number),
+            headers=self._insert_into_fields({**record_headers, **(request.headers or {})}, number),
+            form=request.form and self._insert_into_fields(request.form, number),
+            body=request.body and self._insert_record_name(request.body, number),
+        )
+
+    async def prepare(self) -> None:
+        await self._session.prepare(self.load.timeout_seconds)
 
     async def write(self, number: int) -> int:
-        async with await self._request(number, is_write=True) as response:
-            async for _ in response.content.iter_any():
-                pass
-        if response.status not in _SUCCESS_STATUSES:
-            raise StoreOperationError(ErrorStatus(response.status))
-        return response.status
+        iteration = self._session.begin(
+            [self._write_request(request, number) for request in self._session.plan.requests]
+        )
+        failure = await iteration.run(self._check_write, request_id=f"{self.audit_id}-{self.load.method}-{number}")
+        if failure is not None:
+            raise StoreOperationError(failure)
+        return iteration.status
+
+    def _check_write(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+        if self.load.sequence is None:
+            return None if response.status in _SUCCESS_STATUSES else ErrorStatus(response.status)
+        return ExpectationCheck(ResponseChecker(), len(self.load.sequence))(index, request, response)
 
     async def read(self, last_number: int) -> list[int]:
+        await self.prepare()
         if RECORD_PLACEHOLDER not in self.url:
             # The URL has no placeholder, so the record number 0 is only a dummy.
             return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
@@ -111,31 +164,46 @@ class HttpStore(Store):
         The counter is ordered by first mention. The response is streamed, not held in memory.
         """
         mentions: Counter[int] = Counter()
-        async with (
-            asyncio.timeout(self.load.timeout_seconds if RECORD_PLACEHOLDER in self.url else None),
-            await self._request(number, is_write=False) as response,
-        ):
-            if response.status in _NOT_FOUND_STATUSES and RECORD_PLACEHOLDER in self.url:
-                return mentions
-            if response.status not in _SUCCESS_STATUSES:
-                raise StoreOperationError(ErrorStatus(response.status))
-            tail = b""
-            max_name_length = len(self._insert_record_name(RECORD_PLACEHOLDER, 10**9))
-            async for data in response.content.iter_any():
-                if response.content.total_bytes > _MAX_RESPONSE_BYTES:
-                    raise StoreResponseError(f"the response has more than {_MAX_RESPONSE_BYTES} bytes")
-                # The split alternates between other text and captured record numbers.
-                *parts, tail = self._name_pattern.split(tail + data)
-                mentioned_numbers = map(int, parts[1::2])
-                mentions.update(mention for mention in mentioned_numbers if mention in counted_numbers)
-                tail = tail[-max_name_length:]  # A name may continue in the next chunk.
+
+        async def count(response: aiohttp.ClientResponse) -> HttpResponse:
+            if response.status in _SUCCESS_STATUSES:
+                mentions.update(await self._scan_body(response, counted_numbers))
+            return await drain_response(response)
+
+        async def send(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+            return await self.client.send(self._session.plan, request, "pool", count)
+
+        _, path = split_origin(self._insert_record_name(self.url, number))
+        iteration = self._session.begin([SequenceRequest(path=path)])
+        async with asyncio.timeout(self.load.timeout_seconds if self.reads_all_records else None):
+            failure = await iteration.run(self._check_read, send=send, request_id=f"{self.audit_id}-GET-{number}")
+        if failure is not None:
+            raise StoreOperationError(failure)
+        return mentions
+
+    def _check_read(self, _index: int, _request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+        is_missing_record = self.reads_all_records and response.status in _NOT_FOUND_STATUSES
+        return None if is_missing_record or response.status in _SUCCESS_STATUSES else ErrorStatus(response.status)
+
+    async def _scan_body(self, response: aiohttp.ClientResponse, counted_numbers: Container[int]) -> Counter[int]:
+        mentions: Counter[int] = Counter()
+        tail = b""
+        max_name_length = len(self._insert_record_name(RECORD_PLACEHOLDER, 10**9))
+        async for data in response.content.iter_any():
+            if response.content.total_bytes > _MAX_RESPONSE_BYTES:
+                raise StoreResponseError(f"the response has more than {_MAX_RESPONSE_BYTES} bytes")
+            # The split alternates between other text and captured record numbers.
+            *parts, tail = self._name_pattern.split(tail + data)
+            mentioned_numbers = map(int, parts[1::2])
+            mentions.update(mention for mention in mentioned_numbers if mention in counted_numbers)
+            tail = tail[-max_name_length:]  # A name may continue in the next chunk.
         return mentions
 
     async def close(self) -> None:
-        if self._session is not None:
-            session = self._session
-            self._session = None
-            await session.close()
+        """Close the connections of this client. Those of writes belong to the session, and are closed by the writer."""
+        await self.client.close()
+        if self._is_writer:
+            await self._session.close()
 
 
 def _infer_copies(mentions: Counter[int]) -> list[int]:

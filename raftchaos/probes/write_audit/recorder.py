@@ -15,11 +15,10 @@ import ssl
 from collections.abc import Callable
 from typing import Final
 
-import aiohttp
-
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
 from raftchaos.http_client import describe_connect_error
+from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.probe_failures import (
     ErrorStatus,
@@ -33,21 +32,21 @@ from raftchaos.model.state.probe_failures import (
     RecordsStillAppearing,
     ResponseTimeout,
     SenderWithoutLease,
+    SessionFailure,
     StoreFailure,
     StoreRequestFailed,
     StoreTlsFailed,
     TooManyWrites,
 )
-from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.service_client import connect_failure, request_failure
-from raftchaos.probes.write_audit.http import HttpStore
+from raftchaos.probes.write_audit.http import open_http_stores
 from raftchaos.probes.write_audit.kafka import KafkaStore
 from raftchaos.probes.write_audit.postgresql import PostgreSqlStore
 from raftchaos.probes.write_audit.redis import RedisStore
 from raftchaos.probes.write_audit.store import Store, StoreOperationError, StoreResponseError
 
 _STORE_TYPES: Final[dict[str, type[Store]]] = {
-    "http": HttpStore,
     "redis": RedisStore,
     "postgresql": PostgreSqlStore,
     "kafka": KafkaStore,
@@ -58,7 +57,7 @@ _STORE_ERRORS: Final = (
     OSError,
     ValueError,
     OverflowError,
-    aiohttp.ClientError,
+    ProbeUnavailableError,
 )
 _REREAD_INTERVAL_SECONDS: Final = 2.0
 _OPEN_WRITES_POLL_SECONDS: Final = 0.05
@@ -68,17 +67,19 @@ _OPEN_WRITES_POLL_SECONDS: Final = 0.05
 class WriteAuditRecorder:
     """Performs and verifies the writes of one load. The recorder is kept while the load is paused."""
 
-    def __init__(self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool]) -> None:
+    def __init__(
+        self, assignment: WriteAuditRequest, access: ProbeAccess, has_lease: Callable[[], bool], key: str = ""
+    ) -> None:
         """Create a recorder.
 
         Args:
             assignment: The main process's instruction to audit the load.
             has_lease: Returns whether the cluster's leader currently permits this node to send requests. The recorder
                 reads from the store only while it has that permission.
+            key: The load's unique ID, which is needed to obtain its secrets.
         """
         load = self._load = assignment.load_parameters
         assert load.ledger is not None
-        assert load.url is not None
         self._audit_spec = load.ledger
         self._has_lease = has_lease
         self._assignment = assignment
@@ -86,10 +87,7 @@ class WriteAuditRecorder:
         self._write_log = WriteLog()
         # The largest number of nodes that have shared the load.
         self._sender_count = assignment.sender_count
-        store_type = _STORE_TYPES[protocol_of(load.url)]
-        self._write_store = store_type(load.url, load, self._audit_id, access)
-        # Reads use their own connections. `ledger.read` is an optional separate URL for reading.
-        self._read_store = store_type(load.ledger.read or load.url, load, self._audit_id, access)
+        self._write_store, self._read_store = _open_stores(load, self._audit_id, access, key)
         self._started_at = asyncio.get_running_loop().time()
         self._verification_due = asyncio.Event()
         self._has_confirmed_write = False
@@ -130,6 +128,14 @@ class WriteAuditRecorder:
 
     # ---- Writing
 
+    async def prepare(self) -> None:
+        """Prepare the next write, for example by logging in. Raises ProbeUnavailableError."""
+        try:
+            await self._write_store.prepare()
+        except ProbeUnavailableError as error:
+            self._report_progress(_store_failure(error, self._load.timeout_seconds))
+            raise
+
     async def write(self) -> tuple[int, StoreFailure | None]:
         """Write the next record. Retry as often as the audit's settings allow, within the load's timeout.
 
@@ -144,12 +150,16 @@ class WriteAuditRecorder:
             is_confirmed = failure is None
         finally:
             self._write_log.end_write(number, self._elapsed_seconds(), confirmed=is_confirmed)
-        # Report the first confirmed write. Before that, report each failure that differs from the previous one.
+        self._report_progress(failure)
+        return status, failure
+
+    def _report_progress(self, failure: StoreFailure | None) -> None:
+        """Report the first confirmed write. Before that, report each failure that differs from the previous one."""
+        is_confirmed = failure is None
         if not (self._has_confirmed_write or self._is_finished) and (is_confirmed or failure != self._write_failure):
             self._has_confirmed_write = is_confirmed
             self._write_failure = failure
             self._queue_report(1, int(is_confirmed), None, failure)
-        return status, failure
 
     async def _write_with_retries(self, number: int) -> tuple[int, StoreFailure | None]:
         attempts = self._audit_spec.retries + 1
@@ -246,15 +256,30 @@ class WriteAuditRecorder:
         return findings, max(numbers, default=0)
 
 
+def _open_stores(load: LoadParameters, audit_id: str, access: ProbeAccess, key: str) -> tuple[Store, Store]:
+    """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
+    assert load.ledger is not None
+    assert load.url is not None
+    read_url = load.ledger.read or load.url
+    protocol = protocol_of(load.url)
+    if protocol == "http":
+        return open_http_stores(load, read_url, audit_id, access, key)
+    store_type = _STORE_TYPES[protocol]
+    return store_type(load.url, load, audit_id, access), store_type(read_url, load, audit_id, access)
+
+
 def _store_failure(error: Exception, timeout_seconds: float) -> StoreFailure:
     """Classify the error of a write or a read."""
     if isinstance(error, StoreOperationError):
         return error.failure
+    if isinstance(error, ProbeUnavailableError):
+        assert isinstance(error.failure, SessionFailure), "a store's client fails in no other way"
+        return error.failure
     if isinstance(error, TimeoutError):
         return ResponseTimeout(timeout_seconds)
-    if isinstance(error, ssl.SSLError) and not isinstance(error, aiohttp.ClientError):
+    if isinstance(error, ssl.SSLError):
         return StoreTlsFailed(getattr(error, "verify_message", None))
-    if isinstance(error, aiohttp.ClientError | ValueError):
+    if isinstance(error, ValueError):
         return request_failure(error)
     if isinstance(error, ConnectionRefusedError | socket.gaierror):
         return connect_failure(error)

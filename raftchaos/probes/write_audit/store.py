@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.probe_failures import MAX_TEXT_BYTES, CertificatesUnreadable, HelperFailed, StoreFailure
-from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.model.state.probe_failures import MAX_TEXT_BYTES, StoreFailure
+from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.service_client import ServiceClient
 
 RECORD_TTL_SECONDS: Final = 86_400
@@ -57,7 +57,7 @@ class Store(ABC):
     """A client that writes or reads the numbered records of one write audit.
 
     The methods have no timeouts; callers apply their own. Every method may raise StoreResponseError,
-    StoreOperationError, OSError, ValueError or aiohttp.ClientError.
+    StoreOperationError, ProbeUnavailableError, OSError or ValueError.
     """
 
     preserves_order = True
@@ -70,7 +70,9 @@ class Store(ABC):
         self.load = load
         self.audit_id = audit_id
         self.client = ServiceClient(access)
-        self._tls_lock = asyncio.Lock()
+
+    async def prepare(self) -> None:  # noqa: B027 - Only HTTP stores need a preparation.
+        """Do the work before a write that is not part of its latency, such as a login."""
 
     @abstractmethod
     async def write(self, number: int) -> int:
@@ -94,13 +96,7 @@ class Store(ABC):
 
     async def tls_context(self) -> ssl.SSLContext:
         """Return the TLS context with the certificates that the load trusts."""
-        try:
-            async with self._tls_lock:
-                return await self.client.tls_context(self.load)
-        except ProbeUnavailableError as error:
-            if not isinstance(error.failure, CertificatesUnreadable | HelperFailed):
-                raise  # This is unexpected: reading certificates fails only in those two ways.
-            raise StoreOperationError(error.failure) from None
+        return await self.client.tls_context(self.load)
 
 
 class StoreConnection(NamedTuple):

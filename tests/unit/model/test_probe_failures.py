@@ -195,6 +195,15 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.StoreTlsFailed(), "TLS failed (check caFile and verify): the store does not support TLS"),
     (probe_failures.SenderOverloaded(), "this machine was too busy to send the requests in time"),
     (probe_failures.SenderWithoutLease(), "this node has no lease (permission from the leader to continue)"),
+    (probe_failures.CaptureFailed("csrf", 200), 'the response (status 200) has no value to capture as "csrf"'),
+    (
+        probe_failures.SequenceFailed(2, "POST /cart", probe_failures.ErrorStatus(503)),
+        "request 2 (POST /cart): status 503",
+    ),
+    (
+        probe_failures.LoginFailed("POST /login", probe_failures.UnexpectedStatus(403, ("2xx", "3xx"))),
+        "the login failed at POST /login: got status 403, expected 2xx or 3xx",
+    ),
     (probe_failures.NothingToVerify(None), "no write was confirmed: none was sent"),
     (probe_failures.NothingToVerify(probe_failures.ErrorStatus(503)), "no write was confirmed: status 503"),
     (

@@ -362,7 +362,7 @@ async def test_a_hanging_local_operation_is_inconclusive(monkeypatch: pytest.Mon
         (privileged_ops, "count_processes"),
         (local, "read_public_file"),
         (privileged_ops, "list_pods"),
-        (privileged_ops, "read_secret_headers"),
+        (privileged_ops, "read_secrets"),
     )
     for module, name in blocking:
         monkeypatch.setattr(module, name, lambda *_: release.wait())

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.spec.write_audit import WriteAuditSpec, protocol_of
+from raftchaos.model.spec.write_audit import WriteAuditSpec
 from raftchaos.model.state.probe_failures import (
     NewestRecordsMissing,
     NoRecordsListed,
@@ -170,8 +170,8 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
 
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
-        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60)
-        store = recorder._STORE_TYPES[protocol_of(url)](url, load, "book", DirectAccess(ProbePolicy()))
+        load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, ledger=WriteAuditSpec())
+        _, store = recorder._open_stores(load, "book", DirectAccess(ProbePolicy()), "")
         tracemalloc.start()
         try:
             with contextlib.suppress(StoreResponseError):

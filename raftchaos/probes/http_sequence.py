@@ -1,0 +1,161 @@
+"""Sends a sequence of HTTP requests once, and passes cookies and captured values from each response to the next.
+
+A single request is a sequence of length one. `raftchaos.probes.http_session` adds the login.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final
+from urllib.parse import quote
+
+from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
+from raftchaos.model.state.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
+from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit
+from raftchaos.probes.captures import CapturedValue, as_text, capture_value
+from raftchaos.probes.cookies import CookieStore
+from raftchaos.probes.redaction import redact_failure, redact_location, redact_response
+from raftchaos.probes.request_rendering import RequestRenderer
+from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.response_checks import Expectation, ResponseChecker, check_latency, check_response
+from raftchaos.probes.service_client import HttpRequest, ServiceUnreachableError
+
+Sender = Callable[[HttpRequest, SequenceRequest], Awaitable[HttpResponse]]
+"""A function that sends a request. It also receives the declaration from which the request was rendered."""
+ResponseCheck = Callable[[int, SequenceRequest, HttpResponse], RequestFailure | None]
+"""A function that judges the response to the request at an index of the sequence."""
+
+_NO_EXPECTATION: Final = ResponseExpected()
+
+
+@dataclass
+class ClientState:
+    """What a client remembers from earlier responses."""
+
+    cookies: CookieStore = field(default_factory=CookieStore)
+    values: dict[str, CapturedValue] = field(default_factory=dict)
+
+    def copy(self) -> ClientState:
+        """Return an independent copy."""
+        return ClientState(self.cookies.copy(), dict(self.values))
+
+
+@dataclass(frozen=True)
+class ExpectationCheck:
+    """A `ResponseCheck` that applies each request's own `expect`, and compares its response with its own baseline."""
+
+    checker: ResponseChecker
+    request_count: int
+    final_expectation: Expectation | None = None
+    """The `expect` of the probe or load, which the last response must meet as well."""
+
+    def __call__(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+        own = request.expect
+        final = self.final_expectation if index == self.request_count - 1 else None
+        if own is None or final is None:
+            return self.checker.check(own or final or _NO_EXPECTATION, response, method=request.method, position=index)
+        # An aspect that either expectation names is not compared with the baseline.
+        combined = ResponseExpected(
+            status=own.status or final.status,
+            headers={**(final.headers or {}), **(own.headers or {})},
+            body=own.body or final.body,
+        )
+        final_only = ResponseExpected(
+            status=final.status or own.status or [response.status], headers=final.headers, body=final.body
+        )
+        return check_response(final_only, response) or self.checker.check(
+            combined, response, method=request.method, position=index
+        )
+
+
+class SequenceRun:
+    """One pass through a sequence."""
+
+    def __init__(
+        self, plan: RequestPlan, requests: Sequence[SequenceRequest], state: ClientState, secrets: Mapping[str, str]
+    ) -> None:
+        """Prepare a pass that starts from `state` and updates it."""
+        self._plan = plan
+        self._requests = requests
+        self._secrets = secrets
+        self.state = state
+        self.index = 0
+        """The index of the request that is in progress, or that was sent last."""
+        self.response: HttpResponse | None = None
+        """The response to that request, or None if there is none."""
+        self.elapsed_ms = 0.0
+        """The time that the answered requests took together."""
+
+    @property
+    def is_at_last_request(self) -> bool:
+        """Whether the pass has reached the last request."""
+        return self.index == len(self._requests) - 1
+
+    @property
+    def request_label(self) -> str:
+        """The method and path of the current request, as written in the document. The query may be secret."""
+        request = self._requests[self.index]
+        path = quote(request.path.partition("?")[0] or "/", safe="/%${}:@!,;=+")
+        return f"{request.method} {path}"[:MAX_EXCERPT_LENGTH]
+
+    async def run(
+        self, send: Sender, check: ResponseCheck, default_headers: Mapping[str, str]
+    ) -> RequestFailure | None:
+        """Send the requests until one fails, and return its failure. The caller sets the timeout.
+
+        Raises:
+            ProbeUnavailableError: This machine could not send a request or evaluate its response.
+        """
+        previous_url = self._plan.origin
+        for index, request in enumerate(self._requests):
+            self.index = index
+            self.response = None
+            renderer = RequestRenderer(self._plan, self.state.values, self._secrets)
+            rendered = renderer.render(request, default_headers, previous_url)
+            previous_url = rendered.url
+            if cookies := self.state.cookies.header_for(rendered.url):
+                rendered.headers["Cookie"] = "; ".join([cookies, *rendered.headers.getall("Cookie", [])])
+            started_at = time.monotonic()
+            try:
+                response = await send(rendered, request)
+            except ServiceUnreachableError as error:
+                return error.failure
+            elapsed_ms = 1000 * (time.monotonic() - started_at)
+            self.elapsed_ms += elapsed_ms
+            if failure := self._process(request, rendered.url, response, renderer.used_secrets, check):
+                return failure
+            if failure := check_latency((request.expect or _NO_EXPECTATION).below_ms, elapsed_ms):
+                return failure
+        return None
+
+    def _process(
+        self, request: SequenceRequest, url: str, response: HttpResponse, used_secrets: set[str], check: ResponseCheck
+    ) -> RequestFailure | None:
+        """Remember the cookies and captured values of a response, and check it."""
+        earlier_values = self.confidential_values()
+        self.state.cookies.receive(url, response.headers.getall("Set-Cookie", []))
+        # Capture before checking, so that a failure cannot quote a value that was about to be captured.
+        capture_failure = None
+        for name, capture in (request.capture or {}).items():
+            value = call_with_cpu_limit(capture_value, capture, response, self.state.cookies)
+            if value is None:
+                capture_failure = capture_failure or CaptureFailed(name, response.status)
+            else:
+                self.state.values[name] = value
+        private_values = [*self._secrets.values(), *map(as_text, self.state.values.values())]
+        self.response = redact_location(redact_response(response, used_secrets), private_values)
+        try:
+            failure = check(self.index, request, self.response)
+        except ProbeUnavailableError as error:
+            raise ProbeUnavailableError(
+                redact_failure(error.failure, earlier_values + self.confidential_values())
+            ) from None
+        if failure is None:
+            return capture_failure
+        return redact_failure(failure, earlier_values + self.confidential_values())
+
+    def confidential_values(self) -> list[str]:
+        """Return the secrets, cookies and captured values, none of which may leave this process."""
+        return [*self._secrets.values(), *self.state.cookies.values(), *map(as_text, self.state.values.values())]

@@ -1,0 +1,313 @@
+"""The HTTP session of a probe or load: its login, its secrets, and the iterations that use them.
+
+An *iteration* is one check of a probe, or one scheduled request of a load. It may be a whole sequence of requests. All
+iterations share one login. Typical use:
+
+    session = HttpSession(parameters.request_plan(), access, read_secrets)
+    await session.prepare(timeout_seconds)  # This logs in if necessary, and is not part of the latency.
+    iteration = session.begin()
+    async with asyncio.timeout(timeout_seconds):
+        failure = await iteration.run(ExpectationCheck(ResponseChecker(), len(session.plan.requests)))
+    await session.close()
+
+A login never hides a failure. A rejected iteration has failed and is not repeated; only the *next* one logs in again.
+If that login fails, the previous session stays in use, so the result is always what a user who had logged in before the
+fault would see.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
+from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.state.probe_failures import (
+    LoginFailed,
+    MeasurementTimeout,
+    ProbeFailure,
+    RequestFailure,
+    ResponseTimeout,
+    SequenceFailed,
+    SlowResponse,
+)
+from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.http_sequence import (
+    ClientState,
+    ResponseCheck,
+    Sender,
+    SequenceRun,
+)
+from raftchaos.probes.response import HttpResponse, drain_response, read_and_drain_response, read_response
+from raftchaos.probes.response_checks import check_response
+from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ServiceClient
+
+log = logging.getLogger(__name__)
+
+SecretReader = Callable[[], Awaitable[Mapping[str, str]]]
+"""A function that returns the secrets of a plan by name. It raises ProbeUnavailableError."""
+
+_LOGIN_TIMEOUT_SECONDS: Final = 10.0
+"""The time for a whole login. It is not the request timeout, because password hashes are slow on purpose."""
+_RELOGIN_WAIT_SECONDS: Final = 2.0
+"""How long iterations wait for a repeated login. Then they use the previous session, so that results keep arriving."""
+_RETRY_DELAYS_SECONDS: Final = (1.0, 2.0, 4.0)
+"""The pauses after consecutive logins that did not help. The last one repeats, and may delay the recovery."""
+_UNPROVEN_RETRY_DELAYS_SECONDS: Final = (5.0, 20.0, 60.0)
+"""The pauses while the credentials may be wrong. They are long, because a few wrong passwords can lock an account."""
+_RENEWAL_SHARE: Final = 0.8
+"""How long iterations wait for a repeated login. Then they use the previous session, so that results still come."""
+_SECRET_CACHE_SECONDS: Final = 0.5
+"""How long secrets are reused. A replaced file takes effect soon, but is not read for every request of a load."""
+
+
+@dataclass
+class _Login:
+    """The outcome of a login that succeeded."""
+
+    state: ClientState
+    started_at: float
+    was_accepted: bool = False
+    """Whether any iteration has passed with this login. Some services answer a wrong password with status 200."""
+    is_rejected: bool = False
+    """Whether the latest result suggests that the service no longer knows this login."""
+
+
+def _check_login_response(_index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+    """Check a response of a login, which has no baseline. Any of its requests may be answered with a redirect."""
+    expected = request.expect or ResponseExpected()
+    return check_response(replace(expected, status=expected.status or ["2xx", "3xx"]), response)
+
+
+def _blames_client(response: HttpResponse | None) -> bool:
+    """Return whether a wrong response may be due to the credentials or the session.
+
+    Services reject a session with 401 or 403, but also with a redirect, with 400 or 404, or with a login page.
+    """
+    if response is None:
+        return False
+    return response.status < HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.TOO_MANY_REQUESTS
+
+
+class HttpSession:
+    """The login and the connections of one probe or load. Iterations may run concurrently."""
+
+    def __init__(
+        self,
+        plan: RequestPlan,
+        access: ProbeAccess,
+        read_secrets: SecretReader,
+        *,
+        reuse: ConnectionReuse = "never",
+        default_headers: Mapping[str, str] = PROBE_HEADERS,
+    ) -> None:
+        self.plan = plan
+        self.client = ServiceClient(access)
+        self.default_headers = default_headers
+        self._reuse = reuse
+        # A login may overlap with an iteration, and a client performs only one DNS lookup at a time.
+        self._login_client = ServiceClient(access)
+        self._read_secrets = read_secrets
+        self._uses_secrets = bool(plan.secret_names())
+        self._secrets: Mapping[str, str] = {}
+        self._secrets_failure: ProbeFailure | None = None
+        self._secrets_read_at = -math.inf
+        self._secrets_lock = asyncio.Lock()
+        self._login: _Login | None = None
+        self._login_task: asyncio.Task[None] | None = None
+        self._login_failure: ProbeFailure | None = None
+        self._wait_for_login_until = 0.0
+        self._next_login_at = 0.0
+        self._fruitless_logins = 0  # The number of logins since one last proved to work.
+        self._has_passed = False
+
+    # ---- Before an iteration
+
+    async def prepare(self, secrets_timeout_seconds: float) -> None:
+        """Read the secrets, and log in if necessary. Call this before each `begin`.
+
+        Raises:
+            ProbeUnavailableError: A secret is unavailable, or no login has succeeded yet. Without a session, nothing is
+                known about what users see who are logged in.
+        """
+        if self._uses_secrets:
+            await self._refresh_secrets(secrets_timeout_seconds)
+        if not self.plan.login:
+            return
+        now = time.monotonic()
+        if self._login_task is None and now >= self._next_login_at and self._needs_login(now):
+            # Waiting helps if the session has just expired. After a login that did not help, it only delays results.
+            is_worth_waiting = not self._fruitless_logins and self._is_session_over(now)
+            self._wait_for_login_until = now + _RELOGIN_WAIT_SECONDS if is_worth_waiting else now
+            self._login_task = asyncio.create_task(self._log_in())
+        if (task := self._login_task) is not None:
+            if self._login is None:
+                await asyncio.wait([task])  # The login has its own timeout.
+            elif now < self._wait_for_login_until:
+                await asyncio.wait([task], timeout=self._wait_for_login_until - now)
+            if task.done():
+                task.result()  # This raises an unexpected error of the login.
+        if self._login is None:
+            assert self._login_failure is not None, "a login was attempted"
+            raise ProbeUnavailableError(self._login_failure)
+
+    async def _refresh_secrets(self, timeout_seconds: float) -> None:
+        try:
+            async with asyncio.timeout(timeout_seconds), self._secrets_lock:
+                if time.monotonic() - self._secrets_read_at >= _SECRET_CACHE_SECONDS:
+                    try:
+                        self._secrets = await self._read_secrets()
+                        self._secrets_failure = None
+                    except ProbeUnavailableError as error:
+                        self._secrets_failure = error.failure
+                    self._secrets_read_at = time.monotonic()
+        except TimeoutError:
+            raise ProbeUnavailableError(MeasurementTimeout(timeout_seconds, "secret")) from None
+        if self._secrets_failure is not None:
+            raise ProbeUnavailableError(self._secrets_failure)
+
+    def _needs_login(self, now: float) -> bool:
+        login = self._login
+        lifetime = self.plan.session_seconds
+        if login is None:
+            return True
+        if lifetime is None:
+            return login.is_rejected
+        # A session that worked and is rejected before its time has been lost. A new login would hide that.
+        return now - login.started_at >= _RENEWAL_SHARE * lifetime or (login.is_rejected and not login.was_accepted)
+
+    def _is_session_over(self, now: float) -> bool:
+        login = self._login
+        return login is None or login.is_rejected or now - login.started_at >= (self.plan.session_seconds or math.inf)
+
+    async def _log_in(self) -> None:
+        started_at = time.monotonic()
+        sequence = SequenceRun(self.plan, self.plan.login, ClientState(), self._secrets)
+        failure: RequestFailure | None
+        try:
+            try:
+                async with asyncio.timeout(_LOGIN_TIMEOUT_SECONDS):
+                    failure = await sequence.run(self._send_login_request, _check_login_response, PROBE_HEADERS)
+            except TimeoutError:
+                failure = ResponseTimeout(_LOGIN_TIMEOUT_SECONDS)
+            if failure is None:
+                self._login = _Login(sequence.state, started_at)
+            else:
+                self._note_login_failure(LoginFailed(sequence.request_label, failure))
+        except ProbeUnavailableError as error:
+            self._note_login_failure(error.failure)
+        finally:
+            may_be_wrong_password = not self._has_passed and _blames_client(sequence.response)
+            delays = _UNPROVEN_RETRY_DELAYS_SECONDS if may_be_wrong_password else _RETRY_DELAYS_SECONDS
+            self._next_login_at = time.monotonic() + delays[min(self._fruitless_logins, len(delays) - 1)]
+            self._fruitless_logins += 1
+            self._login_task = None
+
+    def _note_login_failure(self, failure: ProbeFailure) -> None:
+        if self._login is not None and failure != self._login_failure:
+            log.info("the previous session stays in use: %s", describe_failure(failure))
+        self._login_failure = failure
+
+    async def _send_login_request(self, request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+        return await self._login_client.send(self.plan, request)
+
+    # ---- Iterations
+
+    def begin(self, requests: Sequence[SequenceRequest] | None = None) -> Iteration:
+        """Return a new iteration through the plan's requests, or through other requests to the same origin."""
+        return Iteration(self, requests or self.plan.requests, self._login, self._secrets)
+
+    async def send(self, request: HttpRequest, declaration: SequenceRequest) -> HttpResponse:
+        """Send a request of an iteration. A load reads every response to its end, but keeps a body only if needed."""
+        read = read_response
+        if self._reuse == "pool":
+            needs_body = declaration.capture or (declaration.expect is not None and declaration.expect.body is not None)
+            read = read_and_drain_response if needs_body else drain_response
+            if needs_body:
+                request.headers.setdefault("Accept-Encoding", "identity")
+        return await self.client.send(self.plan, request, self._reuse, read)
+
+    def record_pass(self, login: _Login) -> None:
+        """Note that an iteration has passed with a login. The first such iteration ends the back-off."""
+        is_first_pass = not login.was_accepted
+        login.was_accepted = True
+        login.is_rejected = False
+        self._has_passed = True
+        if is_first_pass and login is self._login:
+            self._fruitless_logins = 0
+            self._next_login_at = min(self._next_login_at, time.monotonic() + _RETRY_DELAYS_SECONDS[0])
+
+    async def close(self) -> None:
+        """Cancel a login that is in progress, and close the connections."""
+        if (task := self._login_task) is not None:
+            task.cancel()
+            await asyncio.wait([task])
+        await self.client.close()
+
+
+class Iteration:
+    """One pass through the requests of a session. It has its own copy of the login's cookies and captured values."""
+
+    def __init__(
+        self,
+        session: HttpSession,
+        requests: Sequence[SequenceRequest],
+        login: _Login | None,
+        secrets: Mapping[str, str],
+    ) -> None:
+        self._session = session
+        self._login = login
+        self._is_sequence = len(requests) > 1
+        self._initial_state = ClientState() if login is None else login.state.copy()
+        self.sequence = SequenceRun(session.plan, requests, self._initial_state.copy(), secrets)
+
+    @property
+    def status(self) -> int:
+        """The status of the response to the latest request, or 0 if there is none."""
+        return 0 if self.sequence.response is None else self.sequence.response.status
+
+    async def run(
+        self, check: ResponseCheck, *, send: Sender | None = None, request_id: str | None = None
+    ) -> RequestFailure | SequenceFailed | None:
+        """Send the requests, and return the first failure or None. The caller sets the timeout.
+
+        Args:
+            send: A replacement for the session's way of sending a request and reading its response.
+            request_id: The X-Request-ID of the first request. Later ones get their number as a suffix.
+
+        Raises:
+            ProbeUnavailableError: This machine could not send a request or evaluate its response.
+        """
+
+        async def send_with_id(request: HttpRequest, declaration: SequenceRequest) -> HttpResponse:
+            if request_id is not None:
+                index = self.sequence.index
+                request.headers["X-Request-ID"] = f"{request_id}.{index + 1}" if index else request_id
+            return await (send or self._session.send)(request, declaration)
+
+        failure = await self.sequence.run(send_with_id, check, self._session.default_headers)
+        if self._login is not None:
+            self._update_login(self._login, failure)
+        return None if failure is None else self.name_request(failure)
+
+    def _update_login(self, login: _Login, failure: RequestFailure | None) -> None:
+        if failure is None:
+            self._session.record_pass(login)
+            # Some services replace the session cookie as it is used. Other cookies, such as a cart, are not shared.
+            login.state.cookies.adopt_changes(self._initial_state.cookies, self.sequence.state.cookies)
+        elif _blames_client(self.sequence.response) and not isinstance(failure, SlowResponse):
+            login.is_rejected = True
+
+    def name_request(self, failure: RequestFailure) -> RequestFailure | SequenceFailed:
+        """Attribute a failure, such as a timeout, to the latest request if there are several."""
+        if not self._is_sequence:
+            return failure
+        return SequenceFailed(self.sequence.index + 1, self.sequence.request_label, failure)

@@ -1,0 +1,90 @@
+"""Removes secrets, cookies and captured values from responses and from the failures that quote them."""
+
+from __future__ import annotations
+
+import html
+import json
+from collections.abc import Iterable, Sequence
+from typing import Any, Final, TypeVar
+from urllib.parse import quote, quote_plus
+
+from msgspec.structs import asdict, replace
+from multidict import CIMultiDict
+
+from raftchaos.model.state.probe_failures import ELLIPSIS, BodyPartlySearched, ProbeFailure, RedirectChanged
+from raftchaos.probes.response import HttpResponse
+
+FailureT = TypeVar("FailureT", bound=ProbeFailure)
+
+_REDACTED: Final = "***"
+_MIN_CONFIDENTIAL_LENGTH: Final = 4
+"""Shorter text, such as the ID 7, protects nothing, and occurs by chance in almost every excerpt."""
+_QUOTING_FIELDS: Final = ("actual", "body")
+"""The names of the fields in which failures quote a response."""
+
+
+def _spellings(values: Iterable[str]) -> list[str]:
+    """Return the forms in which a response or an excerpt may repeat the values, with the longest first."""
+    spellings: set[str] = set()
+    for value in values:
+        # A service may repeat a credential without its scheme, such as "Bearer".
+        for text in (value, value.partition(" ")[2]):
+            spellings |= {text, quote(text), quote(text, safe=""), quote_plus(text), html.escape(text)}
+            spellings |= {json.dumps(text)[1:-1], " ".join(text.split())}
+    return sorted(spellings - {""}, key=len, reverse=True)
+
+
+def _redact(text: str, spellings: Sequence[str]) -> str:
+    for spelling in spellings:
+        text = text.replace(spelling, _REDACTED)
+    return text
+
+
+def redact_response(response: HttpResponse, secrets: Iterable[str]) -> HttpResponse:
+    """Return a response without the secrets of its request, so that no expectation can test for their content."""
+    spellings = _spellings(secrets)
+    if not spellings:
+        return response
+    headers = CIMultiDict((name, _redact(value, spellings)) for name, value in response.headers.items())
+    return response._replace(headers=headers, text=_redact(response.text, spellings))
+
+
+def redact_location(response: HttpResponse, values: Iterable[str]) -> HttpResponse:
+    """Redact the path segments of a redirect's target that are among the values, because the baseline stores it."""
+    location = response.headers.get("Location")
+    if location is None:
+        return response
+    spellings = set(_spellings(value for value in values if len(value) >= _MIN_CONFIDENTIAL_LENGTH))
+    path, separator, query = location.partition("?")
+    segments = (_REDACTED if segment in spellings else segment for segment in path.split("/"))
+    headers = response.headers.copy()
+    headers["Location"] = "/".join(segments) + separator + query
+    return response._replace(headers=headers)
+
+
+def redact_failure(failure: FailureT, values: Iterable[str]) -> FailureT:
+    """Return a failure whose excerpts contain none of the values, nor the beginning of one that was cut off."""
+    if isinstance(failure, BodyPartlySearched):
+        return replace(failure, mismatch=redact_failure(failure.mismatch, values))
+    if isinstance(failure, RedirectChanged):
+        return failure  # `redact_location` has covered the target.
+    excerpts = {name: value for name, value in asdict(failure).items() if name in _QUOTING_FIELDS}
+    if not any(isinstance(excerpt, str | tuple) for excerpt in excerpts.values()):
+        return failure
+    spellings = _spellings(value for value in values if len(value) >= _MIN_CONFIDENTIAL_LENGTH)
+    changes: dict[str, Any] = {}
+    for name, excerpt in excerpts.items():
+        if isinstance(excerpt, str):
+            changes[name] = _redact_excerpt(excerpt, spellings)
+        elif isinstance(excerpt, tuple):
+            changes[name] = tuple(_redact_excerpt(text, spellings) for text in excerpt)
+    return replace(failure, **changes)
+
+
+def _redact_excerpt(excerpt: str, spellings: Sequence[str]) -> str:
+    redacted = _redact(excerpt, spellings)
+    text = redacted.removesuffix(ELLIPSIS)
+    for start in range(len(text) - _MIN_CONFIDENTIAL_LENGTH + 1):
+        if any(spelling.startswith(text[start:]) for spelling in spellings):
+            return text[:start] + _REDACTED
+    return redacted
