@@ -96,7 +96,7 @@ class PeerSettings:
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
-    """The directory of secrets for probes (health checks). Each subdirectory holds the secrets for one host."""
+    """The directory of secrets for probes and loads. Each subdirectory holds the secrets for one host."""
     probe_link_local: bool = False
     """Whether probes may connect to link-local addresses, which include cloud metadata services."""
     log_format: str = "console"

@@ -161,7 +161,7 @@ def _secret_objects(document: Any) -> Iterator[dict[str, Any]]:
 
 
 class SequenceRequest(SpecModel):
-    """One request of a sequence or login. `${NAME}` in its path, headers, form or body inserts a captured value."""
+    """A request of a sequence or login. `${NAME}` in its path, headers, form or body inserts a captured value."""
 
     path: Annotated[
         RequestPath,

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from raftchaos.model.http_requests import PLACEHOLDER, parse_json_body
 from raftchaos.model.schema.errors import Origin, Path, Problems
 from raftchaos.model.schema.names import SYSTEM_NAMESPACES
 from raftchaos.model.schema.violations import ForbiddenByPolicy
@@ -16,7 +17,7 @@ from raftchaos.model.state.resolved import ResolvedOrchestration, SafetyLimits, 
 from raftchaos.model.state.statuses import CoordinationMode
 
 _SAFETY_DEFAULTS: Final = Safety().to_document()
-_SECRET_HEADER_NAME: Final = re.compile("auth|cookie|token|secret|key", re.IGNORECASE)
+_SECRET_FIELD_NAME: Final = re.compile("auth|passw|cookie|token|secret|key", re.IGNORECASE)
 
 Spec = Mapping[str, Any]
 
@@ -119,10 +120,27 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
         if any(fault.one_shot for fault in step.faults):
             yield f"the effects of the step {step.name[:40]!r} cannot be reverted"
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
-    headers_by_sender: list[tuple[str, Any]] = [(load.name, load.parameters.headers) for load in experiment.load]
-    headers_by_sender += [(probe.name, probe.parameters.get("headers")) for probe in probes]
-    for name, headers in headers_by_sender:
-        if any(
-            _SECRET_HEADER_NAME.search(header) for header, value in (headers or {}).items() if isinstance(value, str)
-        ):
-            yield f"anyone who can read this resource sees the secret in the headers of {name[:40]!r}"
+    senders = [(load.name, load.parameters.to_document()) for load in experiment.load]
+    senders += [(probe.name, dict(probe.parameters)) for probe in probes]
+    for name, parameters in senders:
+        for place in sorted(_places_of_literal_secrets(parameters)):
+            yield f"anyone who can read this resource sees the secret in the {place} of {name[:40]!r}"
+
+
+def _places_of_literal_secrets(parameters: Mapping[str, Any]) -> set[str]:
+    """Return the parts of a probe's or load's requests that seem to hold a credential, not a reference to one."""
+    places = set()
+    for request in (parameters, *parameters.get("login", ()), *parameters.get("sequence", ())):
+        fields_by_place = {
+            "headers": request.get("headers"),
+            "form": request.get("form"),
+            "body": parse_json_body(request.get("body")),
+        }
+        for place, fields in fields_by_place.items():
+            if isinstance(fields, Mapping) and any(_is_literal_secret(name, value) for name, value in fields.items()):
+                places.add(place)
+    return places
+
+
+def _is_literal_secret(name: str, value: object) -> bool:
+    return isinstance(value, str) and bool(_SECRET_FIELD_NAME.search(name)) and not PLACEHOLDER.search(value)

@@ -32,7 +32,7 @@ _NO_EXPECTATION: Final = ResponseExpected()
 
 @dataclass
 class ClientState:
-    """What a client remembers from earlier responses."""
+    """The cookies and values that a client remembers from earlier responses."""
 
     cookies: CookieStore = field(default_factory=CookieStore)
     values: dict[str, CapturedValue] = field(default_factory=dict)
@@ -71,7 +71,7 @@ class ExpectationCheck:
 
 
 class SequenceRun:
-    """One pass through a sequence."""
+    """A single pass through a sequence."""
 
     def __init__(
         self, plan: RequestPlan, requests: Sequence[SequenceRequest], state: ClientState, secrets: Mapping[str, str]

@@ -58,13 +58,13 @@ SecretReader = Callable[[], Awaitable[Mapping[str, str]]]
 _LOGIN_TIMEOUT_SECONDS: Final = 10.0
 """The time for a whole login. It is not the request timeout, because password hashes are slow on purpose."""
 _RELOGIN_WAIT_SECONDS: Final = 2.0
-"""How long iterations wait for a repeated login. Then they use the previous session, so that results keep arriving."""
+"""How long iterations wait for a repeated login. Then they use the previous session, so that results still come."""
 _RETRY_DELAYS_SECONDS: Final = (1.0, 2.0, 4.0)
 """The pauses after consecutive logins that did not help. The last one repeats, and may delay the recovery."""
 _UNPROVEN_RETRY_DELAYS_SECONDS: Final = (5.0, 20.0, 60.0)
 """The pauses while the credentials may be wrong. They are long, because a few wrong passwords can lock an account."""
 _RENEWAL_SHARE: Final = 0.8
-"""How long iterations wait for a repeated login. Then they use the previous session, so that results still come."""
+"""The share of `sessionSeconds` after which the login is repeated, so that it ends before the session expires."""
 _SECRET_CACHE_SECONDS: Final = 0.5
 """How long secrets are reused. A replaced file takes effect soon, but is not read for every request of a load."""
 
@@ -254,7 +254,7 @@ class HttpSession:
 
 
 class Iteration:
-    """One pass through the requests of a session. It has its own copy of the login's cookies and captured values."""
+    """A pass through the requests of a session, with its own copy of the login's cookies and captured values."""
 
     def __init__(
         self,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.probes.access import DirectAccess
-from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.write_audit import recorder
 
 
@@ -25,8 +26,9 @@ async def write_and_verify(
     task = asyncio.create_task(audit.run())
     try:
         for _ in range(writes):
-            await audit.prepare()
-            await audit.write()
+            with contextlib.suppress(ProbeUnavailableError):  # The audit reports this failure.
+                await audit.prepare()
+                await audit.write()
         between()
         audit.update(replace(settings, is_due=True))
         async with asyncio.timeout(30):

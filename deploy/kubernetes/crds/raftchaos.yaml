@@ -277,7 +277,7 @@ spec:
                       minItems: 1
                       maxItems: 16
                       items:
-                        description: One request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
+                        description: A request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
                           a captured value.
                         type: object
                         required:
@@ -387,7 +387,7 @@ spec:
                       minItems: 1
                       maxItems: 16
                       items:
-                        description: One request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
+                        description: A request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
                           a captured value.
                         type: object
                         required:

@@ -6,6 +6,8 @@ import pytest
 
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.schema.errors import Origin, Problems
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.operator.policy import OperatorPolicy, risk_warnings
 
 
@@ -26,3 +28,13 @@ def test_a_secret_in_a_hook_causes_a_warning() -> None:
     spec = {"hooks": [hook], "steps": [{"name": "slow", "scenario": "latency"}]}
     data = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
     assert any("in the headers of 'announce'" in warning for warning in risk_warnings(parse_submission(data, "test")))
+
+
+@pytest.mark.parametrize(("password", "warning_count"), [("hunter2", 1), ({"valueFrom": "password"}, 0)])
+def test_only_a_literal_credential_of_a_login_causes_a_warning(password: object, warning_count: int) -> None:
+    login = [{"path": "/login", "form": {"password": password}, "capture": {"token": {"header": "X-Token"}}}]
+    parameters = {"url": "https://shop/", "login": login, "headers": {"Authorization": "Bearer ${token}"}}
+    experiment = ResolvedOrchestration(
+        "a", mode=CoordinationMode.SEQUENTIAL, steps=(), steady_state=(ResolvedProbe("shop", "http", parameters, {}),)
+    )
+    assert sum("secret" in warning for warning in risk_warnings(experiment)) == warning_count
