@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from raftchaos.model.loader import parse_submission
+from raftchaos.model.loader import load_documents, parse_submission, resolve
 from raftchaos.model.schema.errors import Origin, Problems
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedProbe
-from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.operator.policy import OperatorPolicy, risk_warnings
 
 
@@ -34,7 +34,10 @@ def test_a_secret_in_a_hook_causes_a_warning() -> None:
 def test_only_a_literal_credential_of_a_login_causes_a_warning(password: object, warning_count: int) -> None:
     login = [{"path": "/login", "form": {"password": password}, "capture": {"token": {"header": "X-Token"}}}]
     parameters = {"url": "https://shop/", "login": login, "headers": {"Authorization": "Bearer ${token}"}}
-    experiment = ResolvedOrchestration(
-        "a", mode=CoordinationMode.SEQUENTIAL, steps=(), steady_state=(ResolvedProbe("shop", "http", parameters, {}),)
-    )
+    spec = {
+        "steps": [{"name": "slow", "scenario": "latency"}],
+        "steadyState": [{"name": "shop", "type": "http", "parameters": parameters}],
+    }
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
+    experiment = resolve(load_documents(json.dumps(document), "test.yaml"))[0]
     assert sum("secret" in warning for warning in risk_warnings(experiment)) == warning_count
