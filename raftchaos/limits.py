@@ -562,6 +562,8 @@ MAX_AUDITED_WRITES: Final = 500_000
 
 This many records take 8 MB of memory, and verifying them takes half a second.
 """
+MAX_LOAD_BODY_BYTES: Final = 256 * 1024
+"""A load keeps this much of a response to check that it is complete. Thousands of responses may be in progress."""
 MAX_OPEN_LOAD_REQUESTS: Final = 2_000
 """The maximum number of unanswered requests of one load. Further requests are not sent and count as failed."""
 

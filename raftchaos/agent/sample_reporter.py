@@ -29,6 +29,7 @@ from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
+    LoadSource,
     ProbeSample,
     ProbeSource,
     SampleAck,
@@ -52,6 +53,7 @@ from raftchaos.model.state.probe_failures import (
     UnexplainedAnomaly,
 )
 from raftchaos.model.state.resolved import AssertionKind, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.response_shapes import ResponseBaseline, TaskBaselines
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import from_plain
@@ -65,6 +67,8 @@ _DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
 _ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
 
 _SECONDS_PER_MINUTE: Final = 60
+
+BaselinesByKey = Mapping[str, ResponseBaseline]
 
 
 class AssertionSampler:
@@ -154,6 +158,7 @@ class SampleReporter:
         latest_health: Callable[[], HealthReading],
         latest_analysis: Callable[[], AnalystReport],
         set_write_audits: Callable[[Mapping[str, WriteAuditRequest]], None] = lambda audits: None,
+        set_baselines: Callable[[BaselinesByKey, BaselinesByKey], None] = lambda probes, loads: None,
     ) -> None:
         """Create the reporter.
 
@@ -165,8 +170,11 @@ class SampleReporter:
             latest_analysis: Returns the analyst's latest report.
             set_write_audits: Replaces the set of write audits. Their results must be passed to `on_write_audit`. This
                 function is always called before `set_loads`.
+            set_baselines: Replaces the response baselines of the probes and of the loads, each by key. A probe or load
+                without an entry collects its baseline. This function is always called before the other three.
         """
         self._peer = peer
+        self._set_baselines = set_baselines
         self._set_write_audits = set_write_audits
         self._set_probes = set_probes
         self._set_loads = set_loads
@@ -219,19 +227,36 @@ class SampleReporter:
             for (task_id, index), threshold in self._health_thresholds.items():
                 self._add(task_id, ProbeSource(index), _health_sample(now_ms, health_reading, threshold))
 
-    def on_load_bucket(self, key: str, bucket: bytes) -> None:
-        """Sample one second of a load's traffic. `key` has the form `TASK/INDEX`."""
+    def on_load_bucket(
+        self,
+        key: str,
+        bucket: bytes,
+        failure: ProbeFailure | None = None,
+        response_shapes: ResponseBaseline | None = None,
+    ) -> None:
+        """Sample one second of a load's traffic.
+
+        Args:
+            key: The load's key, which has the form `TASK/INDEX`.
+            failure: The last failure in that second, if any.
+            response_shapes: The shapes of the good responses, if the load is collecting its baseline.
+        """
         owner_id, _, load_index = key.rpartition("/")
         owner = self._peer.state.tasks.get(owner_id)
         if owner is None:
             return  # These are the last requests of a task that has ended.
         now_ms = self._now_ms()
-        load_name = owner.orchestration.load[int(load_index)].name
-        whole_load_probe = TrafficProbe(traffic.TrafficParameters(load=load_name), _DEFAULT_EXPECTATION)
-        self._add(owner_id, ClientTrafficSource(), sample_from_bucket(now_ms, bucket, whole_load_probe))
+        load = owner.orchestration.load[int(load_index)]
+        whole_load_probe = TrafficProbe(traffic.TrafficParameters(load=load.name), _DEFAULT_EXPECTATION)
+        whole_load_sample = sample_from_bucket(now_ms, bucket, whole_load_probe)
+        self._add(owner_id, ClientTrafficSource(), whole_load_sample)
+        if owner.collects_baselines and load.http_request_count:
+            baseline_sample = replace(whole_load_sample, failure=failure, response_shapes=response_shapes)
+            self._add(owner_id, LoadSource(int(load_index)), baseline_sample)
         for (task_id, index), probe in self._traffic_probes.items():
-            if task_id == owner_id and probe.parameters.load == load_name:
-                self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
+            if task_id == owner_id and probe.parameters.load == load.name:
+                sample = sample_from_bucket(now_ms, bucket, probe)
+                self._add(task_id, ProbeSource(index), replace(sample, failure=failure if sample.failed else None))
 
     def on_write_audit(self, key: str, audit_status: WriteAuditStatus) -> None:
         """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
@@ -249,13 +274,26 @@ class SampleReporter:
             )
 
     def on_probe_result(
-        self, key: str, failure: ProbeFailure | None, took_ms: float, value: float | None = None
+        self,
+        key: str,
+        failure: ProbeFailure | None,
+        took_ms: float,
+        value: float | None = None,
+        response_shapes: ResponseBaseline | None = None,
     ) -> None:
-        """Record the result of a probe. `value` is the number that the probe measured, if it measures one."""
+        """Record the result of a probe.
+
+        Args:
+            value: The number that the probe measured, if it measures one.
+            response_shapes: The shapes of the good responses, if the probe is collecting its baseline.
+        """
         if key in self._probe_sources:
             started_ms = self._now_ms() - int(took_ms)
             self._add(
-                *self._probe_sources[key], ProbeSample(started_ms, _counts_of(failure), failure, value, int(took_ms))
+                *self._probe_sources[key],
+                ProbeSample(
+                    started_ms, _counts_of(failure), failure, value, int(took_ms), response_shapes=response_shapes
+                ),
             )
 
     def samples(self) -> tuple[TaskSample, ...]:
@@ -322,6 +360,7 @@ class SampleReporter:
                     )
         for sample in self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets):
             self._append(sample)
+        self._set_baselines(*_baselines_by_key(self._tasks.values()))
         self._set_probes(probes)
         self._set_write_audits(write_audits)
         self._set_loads(loads)
@@ -370,6 +409,21 @@ class SampleReporter:
         if (sender, message.term) == self._leader and message.incarnation == self._peer.incarnation:
             self._acked_number = max(self._acked_number, min(message.last_sequence_number, self._last_number))
             self._wake.set()
+
+
+def _baselines_by_key(tasks: Iterable[Task]) -> tuple[BaselinesByKey, BaselinesByKey]:
+    """Return the response baselines of the probes and of the loads of all tasks that no longer collect them."""
+    probe_baselines: dict[str, ResponseBaseline] = {}
+    load_baselines: dict[str, ResponseBaseline] = {}
+    for task in tasks:
+        if task.collects_baselines:
+            continue
+        baselines = task.response_baselines or TaskBaselines(
+            probes=((),) * len(task.orchestration.steady_state), loads=((),) * len(task.orchestration.load)
+        )
+        probe_baselines |= {f"{task.id}/{index}": baseline for index, baseline in enumerate(baselines.probes)}
+        load_baselines |= {f"{task.id}/{index}": baseline for index, baseline in enumerate(baselines.loads)}
+    return probe_baselines, load_baselines
 
 
 def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:

@@ -12,6 +12,7 @@ from raftchaos.model.http_requests import (
     Login,
     RequestPlan,
     RequestSequence,
+    ResponseExpected,
     SequenceRequest,
     SessionSeconds,
     split_origin,
@@ -31,8 +32,8 @@ class LoadParameters(SpecModel):
 
     url: Annotated[
         LoadUrl | None,
-        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed, and a status "
-        "of 400 or above is a failure. With a write audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.",
+        "URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed. With a write "
+        "audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.",
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
@@ -56,6 +57,11 @@ class LoadParameters(SpecModel):
     login: Login = None
     sequence: RequestSequence = None
     session_seconds: SessionSeconds = None
+    expect: Annotated[
+        ResponseExpected | None,
+        "The expected response, as in an `http` probe: {status, belowMs, headers, body}. In all other respects, a "
+        "response must resemble those before the first fault. With `ledger`, such a response confirms a write.",
+    ] = None
     ca_file: Annotated[
         FilePath | None, "File on the sending node with the trusted certificates (PEM), instead of the system's."
     ] = None
@@ -97,7 +103,7 @@ class LoadParameters(SpecModel):
         """Return the first conflict between the fields, or None. A conflict's text says what was expected instead."""
         if (self.url is None) == (self.address is None):
             return FieldConflict("either url or address")
-        optional_http_fields = (self.body, self.form, self.login, self.sequence, self.session_seconds)
+        optional_http_fields = (self.body, self.form, self.login, self.sequence, self.session_seconds, self.expect)
         has_http_fields = (
             self.method != "GET" or self.headers or any(field is not None for field in optional_http_fields)
         )
@@ -118,6 +124,11 @@ class LoadParameters(SpecModel):
     def _validate_ledger(self, url: str) -> Violation | None:
         if self.ledger is None:
             return None
+        if self.expect is not None and self.expect.below_ms is not None:
+            return FieldConflict(
+                "no expect.belowMs together with ledger, because a slow write is confirmed all the same: limit the "
+                "latency with a traffic probe"
+            )
         plan = self.request_plan()
         templates = [value for value in plan.headers.values() if isinstance(value, str)]
         templates += [template for request in plan.requests for template in request.templates()]

@@ -45,16 +45,13 @@ class AnalyticsFeed:
         self._active_faults: dict[str, KnownFault] = {}
         self.on_bucket: Callable[[bytes], None] = lambda bucket: None
         """Called with each traffic bucket of the proxies."""
-        self.on_load_bucket: Callable[[str, bytes], None] = lambda key, bucket: None
-        """Called with each traffic bucket of a load. The first argument is the key that identifies the load."""
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended, according to the replicated state, or None if it is still active.
         """
 
-    def on_load(self, key: str, bucket: bytes) -> None:
-        """Forward one traffic bucket of the load that `key` identifies."""
+    def on_load(self, bucket: bytes) -> None:
+        """Forward one traffic bucket of a load."""
         self._analyst.send(TrafficUpdate(bucket, from_load=True))
-        self.on_load_bucket(key, bucket)
 
     async def run(self) -> None:
         """Forward the proxies' traffic buckets every second, until cancelled.

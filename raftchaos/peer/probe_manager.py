@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.hooks import HookRunner
-from raftchaos.agent.sample_reporter import SampleReporter
+from raftchaos.agent.sample_reporter import BaselinesByKey, SampleReporter
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
@@ -35,7 +35,7 @@ from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
 from raftchaos.peer.report_store import ReportStore
 from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.ipc import LoadResult, ProbeResult
 from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.telemetry.counts import PeerCounters
@@ -125,12 +125,13 @@ class Monitoring:
         self.probe_multiplexer = ProbeMultiplexer(self.probes.set_probes)
         self._hooks = HookRunner(peer, partial(self.probe_multiplexer.set_probes, "hooks"))
         self.analytics_feed = AnalyticsFeed(self.analyst, self.health, proxy, settings.name)
-        self.load = LoadProcess(clock, policy, self.analytics_feed.on_load)
+        self.load = LoadProcess(clock, policy, self._on_load_result)
         self._sample_reporter = SampleReporter(
             peer,
             set_probes=partial(self.probe_multiplexer.set_probes, "steady states"),
             set_loads=self.load.set_loads,
             set_write_audits=self.load.set_audits,
+            set_baselines=self._set_baselines,
             latest_health=lambda: self.health.sample,
             latest_analysis=self.analyst.request_report,
         )
@@ -138,7 +139,6 @@ class Monitoring:
         self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples)
         self.analytics_feed.run_ended_at = self._run_ended_at
         self.analytics_feed.on_bucket = self._on_bucket
-        self.analytics_feed.on_load_bucket = self._on_load_bucket
         peer.machine.events.subscribe(self._on_event)
 
     def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
@@ -154,9 +154,15 @@ class Monitoring:
         )
         return tuple(component.run() for component in components)
 
+    def _set_baselines(self, probe_baselines: BaselinesByKey, load_baselines: BaselinesByKey) -> None:
+        self.probes.set_baselines(probe_baselines)
+        self.load.set_baselines(load_baselines)
+
     def _on_probe_result(self, result: ProbeResult) -> None:
         """Pass a probe result to all consumers. Each ignores the keys that are not its own."""
-        self._sample_reporter.on_probe_result(result.key, result.failure, result.took_ms, result.measured_value)
+        self._sample_reporter.on_probe_result(
+            result.key, result.failure, result.took_ms, result.measured_value, result.response_shapes
+        )
         self._hooks.on_result(result.key, result.failure)
         self.probe_multiplexer.on_result(result)
 
@@ -172,9 +178,10 @@ class Monitoring:
         self._bucket_listener(bucket)
         self.report_store.on_bucket(bucket)
 
-    def _on_load_bucket(self, key: str, bucket: bytes) -> None:
-        self._sample_reporter.on_load_bucket(key, bucket)
-        self.report_store.on_load_bucket(key, bucket)
+    def _on_load_result(self, result: LoadResult) -> None:
+        self.analytics_feed.on_load(result.bucket)
+        self._sample_reporter.on_load_bucket(result.key, result.bucket, result.last_failure, result.response_shapes)
+        self.report_store.on_load_bucket(result.key, result.bucket)
 
     def _run_ended_at(self, run_id: str) -> float | None:
         """Return the Unix time at which a run ended, or None if the run has not ended.

@@ -23,11 +23,13 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos import limits
 from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import (
@@ -48,6 +50,7 @@ from raftchaos.probes.http_sequence import (
 )
 from raftchaos.probes.response import HttpResponse, drain_response, read_and_drain_response, read_response
 from raftchaos.probes.response_checks import check_response
+from raftchaos.probes.service_client import ResponseReader
 from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ServiceClient
 
 log = logging.getLogger(__name__)
@@ -226,11 +229,12 @@ class HttpSession:
         return Iteration(self, requests or self.plan.requests, self._login, self._secrets)
 
     async def send(self, request: HttpRequest, declaration: SequenceRequest) -> HttpResponse:
-        """Send a request of an iteration. A load reads every response to its end, but keeps a body only if needed."""
-        read = read_response
+        """Send a request of an iteration. A load reads every response to its end, even if it keeps only a part."""
+        read: ResponseReader = read_response
         if self._reuse == "pool":
             needs_body = declaration.capture or (declaration.expect is not None and declaration.expect.body is not None)
-            read = read_and_drain_response if needs_body else drain_response
+            max_bytes = limits.MAX_PROBE_BODY_BYTES if needs_body else limits.MAX_LOAD_BODY_BYTES
+            read = partial(read_and_drain_response, max_bytes=max_bytes)
             if needs_body:
                 request.headers.setdefault("Accept-Encoding", "identity")
         return await self.client.send(self.plan, request, self._reuse, read)

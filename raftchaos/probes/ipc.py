@@ -21,6 +21,7 @@ from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.state.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Finite, Record
 from raftchaos.records.wire import FrameError
@@ -89,6 +90,8 @@ class ProbeResult(Record, frozen=True):
     took_ms: Finite
     measured_value: Finite | None = None
     """The number that the probe measured, if any."""
+    response_shapes: ResponseBaseline | None = None
+    """The shapes of the good responses, if this is an HTTP probe that has no baseline yet."""
 
     @property
     def outcome(self) -> CheckOutcome:
@@ -102,6 +105,8 @@ class ProbeAssignment(Record, frozen=True):
     """A message from the main process with all probes to run from now on, by key."""
 
     probes: Mapping[str, ResolvedProbe]
+    baselines: Mapping[str, ResponseBaseline] = {}
+    """The response baselines, by probe key. A probe that has none reports the shapes of its responses instead."""
 
 
 class ProbeReport(Record, frozen=True):
@@ -121,12 +126,25 @@ class LoadAssignment(Record, frozen=True):
     """
     audits: Mapping[str, WriteAuditRequest] = {}
     """The write audits, by load key. A paused load is absent from `loads`, but its audit is still listed here."""
+    baselines: Mapping[str, ResponseBaseline] = {}
+    """The response baselines, by load key. A load that has none reports the shapes of its responses instead."""
+
+
+class LoadResult(Record, frozen=True):
+    """The results of one load in one second."""
+
+    key: str
+    """The key under which the load was assigned."""
+    bucket: bytes
+    """The encoded statistics of the requests."""
+    last_failure: ProbeFailure | None = None
+    response_shapes: ResponseBaseline | None = None
+    """The shapes of the good responses, if this is an HTTP load that has no baseline yet."""
 
 
 class LoadReport(Record, frozen=True):
     """A message to the main process, sent every second, with the results of the loads."""
 
-    buckets: tuple[tuple[str, bytes], ...] = ()
-    """The key of each load, and the encoded statistics of its requests in the last second."""
+    results: tuple[LoadResult, ...] = ()
     audit_reports: tuple[tuple[str, WriteAuditStatus], ...] = ()
     """The load key and the new status of each write audit whose status has changed."""

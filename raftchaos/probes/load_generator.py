@@ -34,7 +34,7 @@ from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http_sequence import ExpectationCheck
 from raftchaos.probes.http_session import HttpSession
 from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.service_client import (
     DNS_CACHE_SECONDS,
     ServiceClient,
@@ -52,7 +52,6 @@ A request that is further behind schedule is skipped, because its latency would 
 _HEADERS: Final = {"User-Agent": "raftchaos"}
 _MAX_UNSENT_REASONS: Final = 100
 """The number of different reasons for unsent requests that are kept. A reason may quote a response."""
-_MIN_ERROR_STATUS: Final = 400
 
 
 class RequestResult(NamedTuple):
@@ -102,6 +101,7 @@ class LoadGenerator:
         has_lease: Callable[[], bool] = lambda: True,
         writer: RecordWriter | None = None,
         key: str = "",
+        response_checker: ResponseChecker | None = None,
     ) -> None:
         """Create a generator, which sends nothing until `run` is called.
 
@@ -111,11 +111,13 @@ class LoadGenerator:
                 loads. No request is sent without a lease.
             writer: The object that performs a write in place of each request, if the load's writes are verified later.
             key: The load's unique ID, which is needed to obtain its secrets.
+            response_checker: The checker of the HTTP responses. The default is one that never gets a baseline.
         """
         self._load = load
         self._on_result = on_result
         self._has_lease = has_lease
         self._writer = writer
+        self._response_checker = response_checker or ResponseChecker()
         self._needs_preparation = bool(load.login or load.secret_names())
         self._session: HttpSession | None = None
         if writer is None and load.url is not None:
@@ -241,20 +243,19 @@ class LoadGenerator:
         self, session: HttpSession, request_number: int, scheduled_at: float
     ) -> tuple[int, ProbeFailure | None]:
         iteration = session.begin()
+        expect = self._load.expect
+        check = ExpectationCheck(self._response_checker, len(session.plan.requests), expect)
         failure: ProbeFailure | None
         try:
             async with asyncio.timeout_at(scheduled_at + self._load.timeout_seconds):
                 failure = await iteration.run(
-                    self._check_response, request_id=f"{self._request_id_prefix}-{request_number}"
+                    check, request_id=f"{self._request_id_prefix}-{request_number}"
                 )
         except TimeoutError:
             failure = iteration.name_request(ResponseTimeout(self._load.timeout_seconds))
+        if failure is None and expect is not None:
+            failure = check_latency(expect.below_ms, 1000 * (asyncio.get_running_loop().time() - scheduled_at))
         return iteration.status, failure
-
-    def _check_response(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
-        if self._load.login or self._load.sequence:
-            return ExpectationCheck(ResponseChecker(), len(self._load.sequence or [request]))(index, request, response)
-        return ErrorStatus(response.status) if response.status >= _MIN_ERROR_STATUS else None
 
     async def _check_tcp(self, deadline: asyncio.Timeout) -> float:
         """Connect to the service, and return how many seconds the connection was then held open.

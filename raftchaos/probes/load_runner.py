@@ -21,8 +21,9 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.base import ProbeAccess
-from raftchaos.probes.ipc import LoadAssignment, LoadReport, MainProcessChannel
+from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
+from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 
 log = logging.getLogger(__name__)
@@ -42,6 +43,7 @@ class _RunningLoad:
         self.key = key
         self.load = load
         self.stop = asyncio.Event()
+        self.response_checker = ResponseChecker() if audit is None else audit.response_checker
         self._generator = LoadGenerator(
             load.parameters,
             self._record_result,
@@ -49,9 +51,11 @@ class _RunningLoad:
             has_lease=has_lease,
             writer=audit,
             key=key,
+            response_checker=self.response_checker,
         )
         self._request_count = 0
         self._failure_count = 0
+        self._last_failure: ProbeFailure | None = None
         self._latencies = LogHistogram()
         self._logged_reasons: set[ProbeFailure] = set()
         self.task = asyncio.create_task(self._generator.run(self.stop))
@@ -60,11 +64,12 @@ class _RunningLoad:
         self._request_count += 1
         if result.failure is not None:
             self._failure_count += 1
+            self._last_failure = result.failure
         if result.has_response:
             self._latencies.add(1000 * result.latency_seconds)
 
-    def flush_bucket(self, start_time: int) -> bytes:
-        """Return the encoded statistics of the second that began at `start_time`, and reset the counters."""
+    def flush_result(self, start_time: int) -> LoadResult:
+        """Return the results of the second that began at `start_time`, and reset the counters."""
         endpoint = endpoint_of_load(self.load.name)
         counts = (self._request_count, self._failure_count)
         bucket = TrafficBucket(
@@ -73,13 +78,16 @@ class _RunningLoad:
             latencies={endpoint: self._latencies},
             waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
         )
+        shapes = self.response_checker.take_new_shapes()
+        result = LoadResult(self.key, bucket.encode(), self._last_failure, shapes or None)
         self._request_count = 0
         self._failure_count = 0
+        self._last_failure = None
         self._latencies = LogHistogram()
         for reason in self._generator.unsent_counts.keys() - self._logged_reasons:
             self._logged_reasons.add(reason)
             log.warning("requests of the load %s were not sent: %s", self.load.name, describe_failure(reason))
-        return bucket.encode()
+        return result
 
 
 class LoadRunner:
@@ -113,6 +121,8 @@ class LoadRunner:
                 audit, _ = self._audits[key]
             self._assigned_loads[key] = _RunningLoad(key, loads[key], self._access, self._has_lease, audit)
             self._running_loads.append(self._assigned_loads[key])
+        for running_load in self._running_loads:
+            running_load.response_checker.baseline = message.baselines.get(running_load.key)
 
     def _update_audits(self, assignments: Mapping[str, WriteAuditRequest]) -> None:
         for key in self._audits.keys() - assignments.keys():
@@ -129,7 +139,7 @@ class LoadRunner:
         """Return the report for the second that has just ended, and remove the loads that have finished."""
         start_time = round(time.time()) - 1
         finished_loads = [load for load in self._running_loads if load.task.done()]
-        buckets = tuple((load.key, load.flush_bucket(start_time)) for load in self._running_loads)
+        results = tuple(load.flush_result(start_time) for load in self._running_loads)
         self._running_loads = [load for load in self._running_loads if load not in finished_loads]
         for finished_load in finished_loads:
             # A load that finished while it was still assigned has crashed. The next assignment restarts it.
@@ -146,7 +156,7 @@ class LoadRunner:
                 task.cancel()
         self._withdrawn_audits = [(key, task) for key, task in self._withdrawn_audits if key in draining_keys]
         audit_reports = ((key, audit.take_report()) for key, (audit, _) in self._audits.items())
-        return LoadReport(buckets, tuple((key, report) for key, report in audit_reports if report is not None))
+        return LoadReport(results, tuple((key, report) for key, report in audit_reports if report is not None))
 
     def _has_lease(self) -> bool:
         return SystemClock.boot() < self._lease_end

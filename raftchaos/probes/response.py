@@ -31,17 +31,15 @@ class HttpResponse(NamedTuple):
     headers: CIMultiDict[str]
     """The headers. A name can occur several times, as Set-Cookie does."""
     text: str
-    """The first `limits.MAX_PROBE_BODY_BYTES` bytes of the body, decoded."""
+    """The beginning of the body, decoded. It has at most `limits.MAX_PROBE_BODY_BYTES` bytes."""
     is_complete: bool
     """Whether `text` is the entire body."""
 
 
-async def read_response(response: aiohttp.ClientResponse) -> HttpResponse:
+async def read_response(response: aiohttp.ClientResponse, max_bytes: int = limits.MAX_PROBE_BODY_BYTES) -> HttpResponse:
     """Read the beginning of a response. Any aiohttp error propagates to the caller."""
     body = bytearray()
-    while len(body) < limits.MAX_PROBE_BODY_BYTES and (
-        chunk := await response.content.read(limits.MAX_PROBE_BODY_BYTES - len(body))
-    ):
+    while len(body) < max_bytes and (chunk := await response.content.read(max_bytes - len(body))):
         body += chunk
     text, is_complete = _decode_body(response, bytes(body), response.content.at_eof())
     return HttpResponse(response.status, CIMultiDict(response.headers), text, is_complete)
@@ -54,9 +52,9 @@ async def drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
     return HttpResponse(response.status, CIMultiDict(response.headers), "", is_complete=False)
 
 
-async def read_and_drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
+async def read_and_drain_response(response: aiohttp.ClientResponse, max_bytes: int) -> HttpResponse:
     """Receive a whole response, and keep the beginning of its body."""
-    beginning = await read_response(response)
+    beginning = await read_response(response, max_bytes)
     await drain_response(response)
     return beginning
 

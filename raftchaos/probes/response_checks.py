@@ -62,7 +62,7 @@ class ResponseChecker:
     def __init__(self) -> None:
         self.baseline: ResponseBaseline | None = None
         """The baseline of the experiment, or None while it is being collected."""
-        self._new_shapes: ResponseBaseline = {}
+        self._new_shapes: ResponseBaseline = ()
 
     def check(
         self, expected: Expectation, response: HttpResponse, *, method: str, position: int = 0
@@ -77,16 +77,18 @@ class ResponseChecker:
             ProbeUnavailableError: The expectation about the body could not be evaluated.
         """
         if self.baseline is not None:
-            return check_response(expected, response, baseline=self.baseline.get(position))
+            shape = self.baseline[position] if position < len(self.baseline) else None
+            return check_response(expected, response, baseline=shape)
         failure = check_response(expected, response, may_redirect=method.upper() not in _READ_METHODS)
         if failure is None:
-            self._new_shapes = merge_baselines(self._new_shapes, {position: response_shape.shape_of(response)})
+            earlier_requests = (None,) * position
+            self._new_shapes = merge_baselines(self._new_shapes, (*earlier_requests, response_shape.shape_of(response)))
         return failure
 
     def take_new_shapes(self) -> ResponseBaseline:
         """Return the shapes that were collected since the last call."""
         shapes = self._new_shapes
-        self._new_shapes = {}
+        self._new_shapes = ()
         return shapes
 
 

@@ -24,6 +24,7 @@ from raftchaos.model.state.probe_failures import (
     UnsupportedProbe,
 )
 from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
 from raftchaos.probes.http import HttpProber
@@ -62,6 +63,12 @@ class ProbeRunner:
         self._access = access
         self._on_result = on_result
         self._running: dict[str, tuple[ResolvedProbe, asyncio.Task[None]]] = {}
+        self._baselines: Mapping[str, ResponseBaseline] = {}
+
+    def assign(self, message: ProbeAssignment) -> None:
+        """Apply an assignment from the main process. A baseline takes effect with its probe's next check."""
+        self._baselines = message.baselines
+        self.set_probes(message.probes)
 
     def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
         """Replace the set of probes. Unchanged probes keep running."""
@@ -85,6 +92,8 @@ class ProbeRunner:
         next_check_at = time.monotonic() - stagger_fraction * probe.interval_seconds
         try:
             while True:
+                if isinstance(prober, HttpProber):
+                    prober.response_checker.baseline = self._baselines.get(key)
                 self._on_result(await run_probe_once(key, probe, prober))
                 next_check_at = max(next_check_at + probe.interval_seconds, time.monotonic())
                 await asyncio.sleep(next_check_at - time.monotonic())
@@ -139,7 +148,8 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     value = prober.measured_value
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
         value = None
-    return ProbeResult(key, failure, 1000 * (time.monotonic() - started_at), value)
+    shapes = prober.response_checker.take_new_shapes() if isinstance(prober, HttpProber) else None
+    return ProbeResult(key, failure, 1000 * (time.monotonic() - started_at), value, shapes or None)
 
 
 def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:
@@ -155,4 +165,4 @@ def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: floa
 async def run_probes(channel: MainProcessChannel, access: ProbeAccess) -> None:
     """Run the probes that the main process assigns, until the main process disconnects."""
     runner = ProbeRunner(access, lambda result: channel.send(ProbeReport((result,))))
-    await channel.serve(ProbeAssignment, lambda message: runner.set_probes(message.probes), ProbeReport)
+    await channel.serve(ProbeAssignment, runner.assign, ProbeReport)

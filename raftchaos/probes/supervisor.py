@@ -19,8 +19,9 @@ from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.ipc import LoadAssignment, LoadReport, ProbeAssignment, ProbeReport, ProbeResult
+from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, ProbeAssignment, ProbeReport, ProbeResult
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Record
 from raftchaos.subprocesses import spawn
@@ -44,6 +45,14 @@ class _OnDemandProcess(ChildProcess):
         super().__init__(name, command, max_queued=1, environment=spawn.sandbox_environment())
         self._clock = clock
         self._last_needed_at = clock.boot()
+        self._baselines: Mapping[str, ResponseBaseline] = {}
+
+    def set_baselines(self, baselines: Mapping[str, ResponseBaseline]) -> None:
+        """Replace the baselines with which HTTP responses are compared, by the key of the probe or load."""
+        if baselines != self._baselines:
+            self._baselines = dict(baselines)
+            if (assignment := self._current_assignment()) is not None:
+                self._send_assignment(assignment)
 
     @abstractmethod
     def _current_assignment(self) -> Record | None:
@@ -98,14 +107,14 @@ class ProbeProcess(_OnDemandProcess):
         """Replace the set of probes. Each result carries its probe's key, and unchanged probes keep their schedule."""
         if probes != self._probes:
             self._probes = dict(probes)
-            self._send_assignment(ProbeAssignment(self._probes))
+            self._send_assignment(ProbeAssignment(self._probes, self._baselines))
 
     def prestart(self) -> None:
         """Start the process before the first probe is assigned. The usual idle timeout still applies."""
         self._should_run.set()
 
     def _current_assignment(self) -> Record | None:
-        return ProbeAssignment(self._probes) if self._probes else None
+        return ProbeAssignment(self._probes, self._baselines) if self._probes else None
 
     def _create_receiver(self) -> Callable[[bytes], None]:
         return frame_receiver(ProbeReport, self._on_report, limits.MAX_PROBES_MESSAGE_BYTES)
@@ -123,10 +132,10 @@ class LoadProcess(_OnDemandProcess):
     lease ends, even if the main process is frozen.
     """
 
-    def __init__(self, clock: Clock, policy: ProbePolicy, on_bucket: Callable[[str, bytes], None]) -> None:
-        """Create the supervisor. `on_bucket` receives a load's key and its encoded traffic bucket every second."""
+    def __init__(self, clock: Clock, policy: ProbePolicy, on_result: Callable[[LoadResult], None]) -> None:
+        """Create the supervisor. `on_result` receives the results of each load every second."""
         super().__init__("load", clock, ["--load"], policy)
-        self._on_bucket = on_bucket
+        self._on_result = on_result
         self._loads: Mapping[str, ResolvedLoad] = {}
         self._audits: Mapping[str, WriteAuditRequest] = {}
         self._lease_end = 0.0
@@ -140,7 +149,7 @@ class LoadProcess(_OnDemandProcess):
             self._send_assignment(self._build_assignment())
 
     def _build_assignment(self) -> LoadAssignment:
-        return LoadAssignment(self._loads, self._lease_end, self._audits)
+        return LoadAssignment(self._loads, self._lease_end, self._audits, self._baselines)
 
     def set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
         """Replace the set of loads. Each traffic bucket is reported with its load's key."""
@@ -164,7 +173,7 @@ class LoadProcess(_OnDemandProcess):
         return frame_receiver(LoadReport, self._on_report, limits.MAX_PROBES_MESSAGE_BYTES)
 
     def _on_report(self, message: LoadReport) -> None:
-        for key, bucket in message.buckets:
-            self._on_bucket(key, bucket)
+        for result in message.results:
+            self._on_result(result)
         for key, report in message.audit_reports:
             self.on_audit_report(key, report)

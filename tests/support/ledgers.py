@@ -21,7 +21,7 @@ async def write_and_verify(
     load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None, secret_dir: Path | None = None
 ) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
-    settings = WriteAuditRequest(load, 1, False, 20.0)
+    settings = WriteAuditRequest(load, 1, False, read_timeout_seconds)
     audit = recorder.WriteAuditRecorder(settings, DirectAccess(ProbePolicy(secret_dir=secret_dir), load), lambda: True)
     task = asyncio.create_task(audit.run())
     try:

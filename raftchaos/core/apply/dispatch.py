@@ -41,6 +41,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.HookCalled: tasks.hook_called,
     commands.ReplacePods: tasks.replace_pods,
     commands.WindDownTask: tasks.wind_down_task,
+    commands.RecordBaselines: tasks.record_baselines,
     commands.RecordStepEvaluation: tasks.record_step_evaluation,
     commands.RecordFindings: explore.record_findings,
     commands.EndSearch: explore.end_search,

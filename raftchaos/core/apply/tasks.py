@@ -36,6 +36,7 @@ from raftchaos.model.state.runs import RunStatus, Survival
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import HookCall, Task
+from raftchaos.records.record import pack
 
 WIND_DOWN_STATUSES = frozenset({TaskStatus.FAILED, TaskStatus.ABORTED, TaskStatus.REVERT_FAILED})
 """The final statuses that the planner may give a task that it winds down."""
@@ -241,6 +242,19 @@ def wind_down_task(transaction: Transaction, command: commands.WindDownTask) -> 
         return results.refuse(results.USAGE, f"{results.quoted(command.final_status)} is not a final task status")
     run_reason = run_reasons.for_category(command.explanation.category)
     wind_down(transaction, task, command.kind, TaskStatus(command.final_status), command.explanation, run_reason)
+    return results.ok(task=task.id)
+
+
+def record_baselines(transaction: Transaction, command: commands.RecordBaselines) -> CommandResult:
+    """Store the shapes of the service's good responses, with which the nodes compare all later responses."""
+    task = transaction.tasks.get(command.id)
+    if task is None:
+        return results.task_not_found(command.id)
+    if not task.collects_baselines:
+        return results.refuse(results.REFUSED, f"the baseline of the task {task.id} has already ended")
+    if len(pack(command.baselines)) > admission.max_baseline_bytes(task.orchestration):
+        return results.refuse(results.USAGE, f"the baselines do not match the requests of the task {task.id}")
+    transaction.tasks.put(task.id, replace(task, response_baselines=command.baselines))
     return results.ok(task=task.id)
 
 

@@ -18,6 +18,7 @@ The main modules, in the order in which data flows:
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
+- `response_baselines`: what good HTTP responses looked like before the first fault.
 - `recovery`: whether the service recovered after the faults.
 - `periodicity` and `confounders`: explanations for a breach other than the faults.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.

@@ -45,6 +45,7 @@ from raftchaos.core.evaluation.recovery import (
     evaluate_recovery,
     slowest_probe_seconds,
 )
+from raftchaos.core.evaluation.response_baselines import BaselineCollector
 from raftchaos.core.evaluation.retry_analysis import FaultPeriod
 from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
 from raftchaos.core.evaluation.sequential_test import ALPHA
@@ -80,6 +81,7 @@ from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredA
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from raftchaos.model.state.tasks import Task
@@ -150,6 +152,10 @@ class Evaluator:
         """Return whether the nodes have reported their clients' traffic up to this time, or the wait has timed out."""
         return True
 
+    def response_baselines(self, task: Task) -> TaskBaselines | None:
+        """Return the shapes of the good HTTP responses so far, or None if there are none."""
+        return None
+
     def failed_requests(self, task: Task) -> int:
         """Return the highest number of bad requests that any probe has counted since the task was submitted."""
         return 0
@@ -193,6 +199,7 @@ class _TaskMonitor:
             for probe in orchestration.steady_state
         ]
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
+        self.baselines = BaselineCollector(orchestration)
         self.phase_and_start = current_phase(task, ())
         self.first_fault_ms = MAX_INT64
         self.one_shot_window = window_since_one_shot(task, ())
@@ -339,8 +346,11 @@ class SteadyStateEvaluator(Evaluator):
             task = state.tasks.get(task_sample.task)
             if isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
                 self._clients.setdefault(task_sample.task, ClientTraffic()).on_sample(node, task_sample.sample)
-            elif task is not None:
-                self._monitor_for(task).on_sample(now_ms, node, task_sample)
+            elif task is not None and not _missed_baseline(task, task_sample):
+                monitor = self._monitor_for(task)
+                monitor.on_sample(now_ms, node, task_sample)
+                if task.collects_baselines:
+                    monitor.baselines.on_sample(task_sample)
 
     def update(self, now_ms: int, state: ClusterState) -> None:
         """Process the buffered samples, and store the time and the cluster state for the planner's next calls."""
@@ -371,7 +381,8 @@ class SteadyStateEvaluator(Evaluator):
             traffic.forget_before(earliest_start_ms)
 
     def assess_health(self, task: Task) -> HealthAssessment:
-        if not (task.orchestration.steady_state or task.orchestration.assertions):
+        needs_load_baseline = task.collects_baselines and bool(task.orchestration.load)
+        if not (task.orchestration.steady_state or task.orchestration.assertions or needs_load_baseline):
             return HealthAssessment()
         phase, phase_start_ms = self._monitor_for(task).phase_and_start
         if phase is ProbePhase.AFTER:
@@ -393,6 +404,8 @@ class SteadyStateEvaluator(Evaluator):
             if not (series.probe.is_recovery_check and monitor.assertions.awaits_first_write(self._now_ms))
         ]
         statuses += monitor.assertions.baseline_statuses(self._now_ms)
+        if task.collects_baselines:
+            statuses += monitor.baselines.statuses()
         breached_status = next((status for status in statuses if status.holds is False), None)
         if unobservable_reason:
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason))
@@ -477,6 +490,9 @@ class SteadyStateEvaluator(Evaluator):
         return self._delivery_time_passed(until_ms) or all(
             traffic.has_samples_until(nodes, until_ms) for traffic in self._clients.values()
         )
+
+    def response_baselines(self, task: Task) -> TaskBaselines | None:
+        return self._monitor_for(task).baselines.baselines()
 
     def failed_requests(self, task: Task) -> int:
         return max((series.bad for series in self._monitor_for(task).probe_series), default=0)
@@ -677,6 +693,17 @@ class SteadyStateEvaluator(Evaluator):
         if monitor is None:
             monitor = self._monitors[task.id] = _TaskMonitor(task)
         return monitor
+
+
+def _missed_baseline(task: Task, task_sample: TaskSample) -> bool:
+    """Return whether a check passed under the faults on a node that had not received the response baseline.
+
+    That happens if the node's copy of the replicated log is behind. Such a result is no evidence of health.
+    """
+    sample = task_sample.sample
+    if not (task.response_baselines and task.may_have_injected and sample.response_shapes) or sample.failure:
+        return False
+    return sample.at_ms > task.started_ms + 1000 * SAMPLE_DELIVERY_SECONDS
 
 
 def _summarize_probe(

@@ -430,6 +430,7 @@ class TrafficSeries(ProbeSeries):
                 end_ms,
                 total,
                 bad,
+                failure=sample.failure,
                 failed=sample.failed,
                 slowest_ms=sample.duration_ms,
                 carried_over=carried_over,
@@ -478,6 +479,7 @@ def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:
     return ProbeSample(
         first.at_ms,
         tuple((total + other_total, bad + other_bad) for (total, bad), (other_total, other_bad) in pairs),
+        failure=second.failure or first.failure,
         duration_ms=max(first.duration_ms, second.duration_ms),
         pending_requests=first.pending_requests.plus(second.pending_requests),
         failed=first.failed + second.failed,

@@ -9,6 +9,7 @@ from __future__ import annotations
 from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.state.probe_failures import ProbeFailure
+from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.records.record import Count, Finite, PeerMessage, Record
 
 _NO_PENDING_REQUESTS = PendingRequests()
@@ -30,6 +31,15 @@ class AssertionSource(Record, frozen=True, array_like=True, tag="assertion"):
     index: Count
 
 
+class LoadSource(Record, frozen=True, array_like=True, tag="load"):
+    """The source of samples with the responses to an HTTP load before the first fault.
+
+    `index` is the load's position in the task's list of loads.
+    """
+
+    index: Count
+
+
 class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
     """The source of samples that count the requests of the service's clients.
 
@@ -38,7 +48,7 @@ class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
     """
 
 
-SampleSource = ProbeSource | AssertionSource | ClientTrafficSource
+SampleSource = ProbeSource | AssertionSource | LoadSource | ClientTrafficSource
 
 
 class ProbeSample(Record, frozen=True, array_like=True):
@@ -56,7 +66,7 @@ class ProbeSample(Record, frozen=True, array_like=True):
     is the number of open client connections, and its second element is always 0.
     """
     failure: ProbeFailure | None = None
-    """Why the probe failed or could not be run; None if it passed."""
+    """Why the probe failed or could not be run; None if it passed. For a load, the last failure in the second."""
     value: Finite | None = None
     """The numeric value of the probe's response, which the conditions of later steps can refer to."""
     duration_ms: Count = 0
@@ -67,6 +77,8 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """For traffic, the number of failed requests, regardless of the objectives."""
     write_audit: WriteAuditStatus | None = None
     """For a write audit (the check that confirmed writes can still be read), the audit's current status."""
+    response_shapes: ResponseBaseline | None = None
+    """The shapes of the good HTTP responses, if the node had no baseline yet with which to compare them."""
     statuses: StatusCounts = NO_STATUS_COUNTS
     """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
 

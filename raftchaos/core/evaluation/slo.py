@@ -501,7 +501,9 @@ class TrafficObjective(Objective):
             return SlowRequests(self._probe_name, self.stats.total, self.stats.bad, self._latency_limit_ms)
         change = self.stats.status_change
         changed_status = change.status_class if change.certain * 2 > self.stats.bad else ""
-        return FailedRequests(self._probe_name, self.stats.total, self.stats.bad, changed_status)
+        return FailedRequests(
+            self._probe_name, self.stats.total, self.stats.bad, changed_status, self.stats.last_failure
+        )
 
 
 class ThroughputObjective(TrafficObjective):

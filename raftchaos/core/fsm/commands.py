@@ -35,6 +35,7 @@ from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, Pod, ResolvedOrchestration
+from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES
 from raftchaos.model.state.runs import Survival
 from raftchaos.model.state.schedules import EpochMs, Freeze, Schedule
@@ -225,6 +226,13 @@ class WindDownTask(LeaderCommand, frozen=True):
     id: str
     final_status: str
     explanation: Explanation = Explanation()
+
+
+class RecordBaselines(LeaderCommand, frozen=True):
+    """Record what the service's good HTTP responses look like. This is possible only once, before the first fault."""
+
+    id: str
+    baselines: TaskBaselines
 
 
 class RecordStepEvaluation(LeaderCommand, frozen=True):

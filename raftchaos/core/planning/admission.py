@@ -29,7 +29,15 @@ from raftchaos.core.planning import capability, targeting
 from raftchaos.hints import Hint, InspectWith
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.probe_failures import MAX_FAILURE_BYTES
-from raftchaos.model.state.resolved import AssertionKind, HookAt, OnNoTargets, ResolvedOrchestration
+from raftchaos.model.state.resolved import (
+    AssertionKind,
+    HookAt,
+    OnNoTargets,
+    ResolvedLoad,
+    ResolvedOrchestration,
+    ResolvedProbe,
+)
+from raftchaos.model.state.response_shapes import MAX_SHAPE_BYTES
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import CoordinationMode
@@ -154,6 +162,12 @@ def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
     return None
 
 
+def max_baseline_bytes(orchestration: ResolvedOrchestration) -> int:
+    """Return the worst-case size of the shapes of the responses to an experiment's HTTP probes and loads."""
+    senders: tuple[ResolvedProbe | ResolvedLoad, ...] = (*orchestration.steady_state, *orchestration.load)
+    return MAX_SHAPE_BYTES * sum(sender.http_request_count for sender in senders)
+
+
 def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     """Return the worst-case snapshot size of a task and all its possible runs, assuming no pauses."""
     orchestration = task.orchestration
@@ -176,6 +190,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         len(assertion.name.encode()) + limits.MAX_SERVICE_REASON_BYTES + _PROBE_RESULT_BYTES
         for assertion in orchestration.assertions
     )
+    evaluation_bytes += max_baseline_bytes(orchestration)
     if is_exploration:
         evaluation_bytes += _EXPLORATION_BYTES
     return (

@@ -18,7 +18,16 @@ from raftchaos.core.evaluation.verdict import not_reverted
 from raftchaos.core.evaluation.windows import unevaluated_windows
 from raftchaos.core.explore.sequential import findings_of
 from raftchaos.core.fsm import run_reasons
-from raftchaos.core.fsm.commands import Command, FinishTask, RecordFindings, RecordStepEvaluation, SkipRun, WindDownTask
+from raftchaos.core.fsm.commands import (
+    Command,
+    FinishTask,
+    PlanRuns,
+    RecordBaselines,
+    RecordFindings,
+    RecordStepEvaluation,
+    SkipRun,
+    WindDownTask,
+)
 from raftchaos.core.fsm.progress import Progress, SlotState
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning import modes
@@ -90,7 +99,16 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
     breach = round_.evaluator.assess_health(task).breach
     if breach:
         return [_wind_down(round_, task, TaskStatus.ABORTED, breach.extended(progress.rollout_position))]
-    return gate_on_hooks(round_, progress, _plan_skips(round_, progress) + next_commands(round_, progress))
+    commands = gate_on_hooks(round_, progress, _plan_skips(round_, progress) + next_commands(round_, progress))
+    return _gate_on_baselines(round_, task, commands)
+
+
+def _gate_on_baselines(round_: PlanningRound, task: Task, commands: list[Command]) -> list[Command]:
+    """Hold back a task's first runs until the shapes of the service's good responses are in the replicated log."""
+    if not (task.collects_baselines and any(isinstance(command, PlanRuns) for command in commands)):
+        return commands
+    baselines = round_.evaluator.response_baselines(task)
+    return commands if baselines is None else [RecordBaselines(round_.state.term, task.id, baselines)]
 
 
 def _plan_step_evaluations(round_: PlanningRound, progress: Progress) -> list[Command] | None:

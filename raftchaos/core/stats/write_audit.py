@@ -125,6 +125,10 @@ class WriteLog:
         """Return whether all writes up to `last_number` have ended."""
         return all(number > last_number for number in self._in_flight)
 
+    def is_confirmed(self, number: int) -> bool:
+        """Return whether a recorded write was confirmed."""
+        return self._confirmed_at[number - 1] < math.inf
+
     def count_confirmed(self, last_number: int) -> int:
         """Return how many of the writes up to `last_number` were confirmed."""
         times = self._confirmed_at[:last_number]

@@ -31,6 +31,8 @@ class FailedRequests(BaseReason, frozen=True):
     failed: float
     changed_status: str = ""
     """The status class, such as "4xx", if most of the failures are responses that were rare before the faults."""
+    last_failure: ProbeFailure | None = None
+    """An example of a failure, if the requests are those of a load."""
 
 
 class SlowRequests(BaseReason, frozen=True):
@@ -184,7 +186,7 @@ class NoTrafficToObserve(BaseReason, frozen=True):
     """Whether the probe watches a load of the experiment, rather than the proxies."""
 
 
-# ---- An assertion lacks data that it needs before the first fault can start
+# ---- An assertion or a load lacks data that it needs before the first fault can start
 
 
 class TooFewBaselineRequests(BaseReason, frozen=True):
@@ -206,6 +208,14 @@ class NoWriteConfirmed(BaseReason, frozen=True):
     failure: ProbeFailure | None = None
 
 
+class NoResponseBaseline(BaseReason, frozen=True):
+    """An HTTP load has had too few good responses to show what the service's responses normally look like."""
+
+    load: str
+    good: int
+    last_failure: ProbeFailure | None = None
+
+
 Observation = (
     TooManyErrors
     | OutageTooLong
@@ -225,5 +235,6 @@ Observation = (
     | NoTrafficToObserve
     | TooFewBaselineRequests
     | NoWriteConfirmed
+    | NoResponseBaseline
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

@@ -172,14 +172,17 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case probe_failures.AlertExpired():
             return "the alert expired in Alertmanager without being resolved: Prometheus may be down"
-        case probe_failures.ErrorStatus():
-            return f"status {failure.status}"
         case probe_failures.TooManyOpenRequests():
             return f"not sent, because {failure.limit} other requests are waiting for a response"
         case probe_failures.StoreRequestFailed():
             return failure.error or "the store returned an error"
         case probe_failures.StoreTlsFailed():
             return f"TLS failed (check caFile and verify): {failure.verify_error or 'the store does not support TLS'}"
+        case probe_failures.AmbiguousReadStatus():
+            return (
+                f"a confirmed record got status {failure.status}, as a missing one does; to count it as lost, set "
+                f"ledger.missingStatus to {failure.status}"
+            )
         case probe_failures.SenderOverloaded():
             return "this machine was too busy to send the requests in time"
         case probe_failures.SenderWithoutLease():

@@ -173,6 +173,10 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.NoWriteConfirmed(load, node, failure):
             detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
             return f"no write of {_quoted(load)} has been confirmed {detail}"
+        case observations.NoResponseBaseline(load, good, last_failure):
+            example = f" ({describe_failure(last_failure)})" if last_failure else ""
+            amount = f"only {good} of its requests" if good else "none of its requests"
+            return f"the load {_quoted(load)} has no baseline, because {amount} succeeded{example}"
         case _:
             assert_never(reason)
 
@@ -184,10 +188,12 @@ def _errors(errors: observations.ErrorCount, *, name_probe: bool = True) -> str:
         case observations.WrongAnswers(_, total, wrong, last_failure):
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             return f"{wrong:.0f} of {_grouped(total)} checks{of_probe} failed{example}"
-        case observations.FailedRequests(_, total, failed, changed_status):
+        case observations.FailedRequests(_, total, failed, changed_status, last_failure):
             if not failed:
                 return f"the requests{of_probe} got no response"
             detail = f" (with a {changed_status} status that they did not get before)" if changed_status else ""
+            if last_failure:
+                detail = f" ({describe_failure(last_failure)})"
             return f"{_grouped(failed)} of {_grouped(total)} requests{of_probe} failed{detail}"
         case observations.SlowRequests(_, total, slow, limit_ms):
             return f"{_grouped(slow)} of {_grouped(total)} requests{of_probe} took longer than {_number(limit_ms)} ms"

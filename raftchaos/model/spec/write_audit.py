@@ -24,6 +24,8 @@ RECORD_PLACEHOLDER: Final = "{record}"
 Defect = Literal["lost", "doubled", "outOfOrder"]
 """A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
 
+_Status = Annotated[int, Meta(ge=300, le=599)]
+
 _PATH_PATTERNS: Final = {
     "redis": r"(/\d{0,4})?",
     "rediss": r"(/\d{0,4})?",
@@ -79,9 +81,14 @@ class WriteAuditSpec(SpecModel):
     read: Annotated[
         LoadUrl | None,
         "URL from which the records are read back; if omitted, the URL to which they are written. Required for HTTP. "
-        "If the URL contains `{record}`, it is requested once for each record, and 404 or 410 means that the record "
-        "is missing. Otherwise, a single response must list all records. A response must contain the names of its "
-        "records.",
+        "If the URL contains `{record}`, it is requested once for each record, and `missingStatus` means that the "
+        "record is missing. Otherwise, a single response must list all records. A response must contain the names of "
+        "its records.",
+    ] = None
+    missing_status: Annotated[
+        Annotated[list[_Status], UNIQUE_ITEMS, ONE_OR_MORE] | None,
+        "If `read` contains `{record}`: the status with which the service says that a record does not exist, or a "
+        "list; if omitted, 404 and 410.",
     ] = None
     ordered: Annotated[
         bool,
@@ -121,6 +128,8 @@ class WriteAuditSpec(SpecModel):
             )
         if protocol == "http" and self.read is None:
             return MissingField("ledger.read: the URL from which the records can be read back")
+        if self.missing_status is not None and RECORD_PLACEHOLDER not in (self.read or ""):
+            return FieldConflict(f"ledger.missingStatus only if ledger.read contains {RECORD_PLACEHOLDER}")
         if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):
             return FieldConflict(
                 f"ledger.ordered only if ledger.read has no {RECORD_PLACEHOLDER}: separate responses have no order"

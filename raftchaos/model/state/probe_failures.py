@@ -547,12 +547,6 @@ class AlertExpired(MeasurementFailure, frozen=True, tag="alertExpired"):
 # A load request failed, or was not sent.
 
 
-class ErrorStatus(ServiceFailure, frozen=True, tag="errorStatus"):
-    """The HTTP status of the response reports an error."""
-
-    status: Count
-
-
 class TooManyOpenRequests(ServiceFailure, frozen=True, tag="tooManyOpenRequests"):
     """The request was not sent, because `limit` earlier requests were still waiting for the service."""
 
@@ -569,6 +563,12 @@ class StoreTlsFailed(ServiceFailure, frozen=True, tag="storeTlsFailed"):
     """The TLS handshake with a write audit's store failed. `verify_error` is set if the certificate was rejected."""
 
     verify_error: FailureText | None = None
+
+
+class AmbiguousReadStatus(MeasurementFailure, frozen=True, tag="ambiguousReadStatus"):
+    """Reading a record gave the same error as reading one that does not exist. The record is lost or unavailable."""
+
+    status: Count
 
 
 class SenderOverloaded(MeasurementFailure, frozen=True, tag="senderOverloaded"):
@@ -589,7 +589,7 @@ class CaptureFailed(ServiceFailure, frozen=True, tag="captureFailed"):
     status: Count
 
 
-RequestFailure = ResponseTimeout | NetworkFailure | SlowResponse | ResponseFailure | ErrorStatus | CaptureFailed
+RequestFailure = ResponseTimeout | NetworkFailure | SlowResponse | ResponseFailure | CaptureFailed
 """A failure of the service to answer one HTTP request as expected."""
 
 
@@ -626,7 +626,7 @@ SessionFailure = (
 """A reason why an HTTP request could not be sent, or why its response could not be evaluated."""
 
 StoreFailure = (
-    RequestFailure | SequenceFailed | SessionFailure | StoreRequestFailed | StoreTlsFailed | SenderWithoutLease
+    RequestFailure | SequenceFailed | SessionFailure | StoreRequestFailed | StoreTlsFailed | AmbiguousReadStatus | SenderWithoutLease
 )
 """A failure of one attempt to write to, or read from, the store of a write audit."""
 
@@ -722,10 +722,10 @@ ProbeFailure = (
     | AlertRuleBroken
     | AlertFlapping
     | AlertExpired
-    | ErrorStatus
     | TooManyOpenRequests
     | StoreRequestFailed
     | StoreTlsFailed
+    | AmbiguousReadStatus
     | SenderOverloaded
     | SenderWithoutLease
     | CaptureFailed

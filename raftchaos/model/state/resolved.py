@@ -31,6 +31,7 @@ from raftchaos.model.explore.findings import Exploration, FaultSet
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.records.record import Count, Finite, Integer, Record, is_plain, pack
@@ -309,6 +310,14 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         ):
             raise ValueError("the parameters are not plain data, or are nested too deeply")
 
+    @property
+    def http_request_count(self) -> int:
+        """The number of requests in one check of an `http` probe, not counting the login. It is 0 for other types."""
+        if self.type != "http":
+            return 0
+        sequence = self.parameters.get("sequence")
+        return len(sequence) if isinstance(sequence, list) else 1
+
 
 class HookAt(StrEnum):
     """The time at which a hook is called: before the first fault, or after the last one."""
@@ -333,6 +342,13 @@ class ResolvedLoad(Record, frozen=True, omit_defaults=True):
     """The requests and their rate, which is the total over all sending nodes."""
     source_nodes: SourcePolicy | TargetRule = SourcePolicy.ONE
     """The nodes that send the requests."""
+
+    @property
+    def http_request_count(self) -> int:
+        """The number of HTTP requests in one iteration, not counting the login. It is 0 for other protocols."""
+        if protocol_of(self.parameters.url or "") != "http":
+            return 0
+        return 1 if self.parameters.sequence is None else len(self.parameters.sequence)
 
 
 class AssertionKind(StrEnum):

@@ -10,7 +10,8 @@ no identifiers, query strings or text of a body.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
+from itertools import zip_longest
 from typing import Annotated, Final
 
 from msgspec import Meta
@@ -26,7 +27,7 @@ MAX_FINGERPRINT_LENGTH: Final = 128
 WILDCARD: Final = "*"
 """The last character of a label that matches every label with the same beginning."""
 MAX_SHAPE_BYTES: Final = 768
-"""An upper bound on the size of an encoded shape."""
+"""An upper bound on the size of an encoded shape, with room for the rest of `TaskBaselines`."""
 _MAX_STATUSES: Final = 16
 """The number of statuses that a shape lists. A real endpoint uses two or three."""
 
@@ -91,23 +92,25 @@ class ResponseShape(Record, frozen=True, array_like=True):
         )
 
 
-ResponseBaseline = Mapping[Annotated[int, Meta(ge=0, lt=limits.MAX_SEQUENCE_REQUESTS)], ResponseShape]
-"""The shapes of the good responses of one probe or load, by the position of the request in its sequence."""
+ResponseBaseline = Annotated[tuple[ResponseShape | None, ...], Meta(max_length=limits.MAX_SEQUENCE_REQUESTS)]
+"""The shapes of the good responses of one probe or load, in the order of the requests of its sequence.
+
+A request that has had no good response has None, or is left out if it is at the end.
+"""
 
 
 class TaskBaselines(Record, frozen=True, omit_defaults=True):
-    """The response baselines of an experiment, by the index of the probe or load."""
+    """The response baselines of all probes and loads of an experiment, in the order of the document."""
 
-    probes: Mapping[Count, ResponseBaseline] = {}
-    loads: Mapping[Count, ResponseBaseline] = {}
+    probes: tuple[ResponseBaseline, ...] = ()
+    loads: tuple[ResponseBaseline, ...] = ()
 
 
 def merge_baselines(first: ResponseBaseline, second: ResponseBaseline) -> ResponseBaseline:
     """Return the baseline of the responses of both baselines."""
-    merged = dict(first)
-    for position, shape in second.items():
-        merged[position] = merged[position].merged_with(shape) if position in merged else shape
-    return merged
+    return tuple(
+        shape.merged_with(other) if shape and other else shape or other for shape, other in zip_longest(first, second)
+    )
 
 
 def matches_label(patterns: Iterable[str], label: str) -> bool:

@@ -12,6 +12,7 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, seed_of_name
+from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import Count, Record
 
@@ -86,6 +87,8 @@ class Task(Record, frozen=True):
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
     exploration_progress: ExplorationRecord = ExplorationRecord()
     """The progress of the exploration, if the task is one."""
+    response_baselines: TaskBaselines | None = None
+    """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
 
     @property
     def seed(self) -> int:
@@ -121,6 +124,11 @@ class Task(Record, frozen=True):
         task is allowed to wait for the faults of other tasks to end.
         """
         return bool(self.services)
+
+    @property
+    def collects_baselines(self) -> bool:
+        """Whether the responses that arrive now still belong to the response baselines."""
+        return self.response_baselines is None and not self.may_have_injected
 
     @property
     def unfinished(self) -> bool:

@@ -11,22 +11,22 @@ import re
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import aiohttp
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.http_requests import SequenceRequest, split_origin
+from raftchaos.model.http_requests import ResponseExpected, SequenceRequest, split_origin
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import SecretReference
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.model.state.probe_failures import ErrorStatus, RequestFailure
+from raftchaos.model.state.probe_failures import AmbiguousReadStatus, RequestFailure, UnexpectedStatus
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http_sequence import ExpectationCheck
 from raftchaos.probes.http_session import HttpSession
 from raftchaos.probes.response import HttpResponse, drain_response
-from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.response_checks import ResponseChecker, check_response
 from raftchaos.probes.service_client import HttpRequest, fetch_secrets
 from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
 
@@ -38,8 +38,17 @@ _HEADERS: Final = {"User-Agent": "raftchaos", "Accept-Encoding": "identity"}
 _Fields = Mapping[str, str | SecretReference]
 
 
+class _MissingRecordResponse(NamedTuple):
+    """How a service responds to a request for a record that does not exist."""
+
+    echo_count: int = 0
+    """How often the response repeats the requested name."""
+    error_status: int | None = None
+    """The status of the response, if it is neither a success nor known to mean that the record is missing."""
+
+
 def open_http_stores(
-    load: LoadParameters, read_url: str, audit_id: str, access: ProbeAccess, key: str
+    load: LoadParameters, read_url: str, audit_id: str, access: ProbeAccess, key: str, *, write_checker: ResponseChecker
 ) -> tuple[HttpStore, HttpStore]:
     """Return the clients for writing and for reading. They share one login, unless they use different origins."""
     plan = load.request_plan()
@@ -52,8 +61,8 @@ def open_http_stores(
     if read_origin != plan.origin:  # Validation ensures that such a load has neither a login nor secrets.
         read_session = HttpSession(plan._replace(origin=read_origin), access, read_secrets, default_headers=_HEADERS)
     return (
-        HttpStore(load.url or "", load, audit_id, access, write_session, is_writer=True),
-        HttpStore(read_url, load, audit_id, access, read_session, is_writer=False),
+        HttpStore(load.url or "", load, audit_id, access, write_session, write_checker=write_checker),
+        HttpStore(read_url, load, audit_id, access, read_session, write_checker=None),
     )
 
 
@@ -80,14 +89,16 @@ class HttpStore(Store):
         access: ProbeAccess,
         session: HttpSession,
         *,
-        is_writer: bool,
+        write_checker: ResponseChecker | None,
     ) -> None:
+        """Create a client. `write_checker` decides which responses confirm a write, and is None for a reader."""
         super().__init__(url, load, audit_id, access)
         self.preserves_order = load.ledger is not None and load.ledger.ordered
         self.reads_all_records = RECORD_PLACEHOLDER in url
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session = session
-        self._is_writer = is_writer
+        self._write_checker = write_checker
+        self._missing_statuses = (load.ledger and load.ledger.missing_status) or _NOT_FOUND_STATUSES
 
     def _insert_record_name(self, text: str, number: int) -> str:
         """Replace the placeholder in `text` with the name of a record.
@@ -118,45 +129,67 @@ class HttpStore(Store):
         await self._session.prepare(self.load.timeout_seconds)
 
     async def write(self, number: int) -> int:
+        assert self._write_checker is not None, "only the writer writes"
+        check = ExpectationCheck(self._write_checker, len(self._session.plan.requests), self.load.expect)
         iteration = self._session.begin(
             [self._write_request(request, number) for request in self._session.plan.requests]
         )
-        failure = await iteration.run(self._check_write, request_id=f"{self.audit_id}-{self.load.method}-{number}")
+        failure = await iteration.run(check, request_id=f"{self.audit_id}-{self.load.method}-{number}")
         if failure is not None:
-            raise StoreOperationError(failure)
+            raise StoreOperationError(failure, iteration.status)
         return iteration.status
-
-    def _check_write(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
-        if self.load.sequence is None:
-            return None if response.status in _SUCCESS_STATUSES else ErrorStatus(response.status)
-        return ExpectationCheck(ResponseChecker(), len(self.load.sequence))(index, request, response)
 
     async def read(self, last_number: int) -> list[int]:
         await self.prepare()
         if RECORD_PLACEHOLDER not in self.url:
             # The URL has no placeholder, so the record number 0 is only a dummy.
             return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
-        # Some services echo the requested name even if the record does not exist. Count these echoes by requesting
-        # record 0, which is never written.
-        echo_count = (await self._count_mentions(0, [0]))[0]
+        return await self._read_individually(last_number)
+
+    async def _read_individually(self, last_number: int) -> list[int]:
+        """Read each record with its own request.
+
+        Record 0 is never written, so the response to it shows how the service treats a missing record. Some services
+        echo its name, and others respond with an error such as 500.
+        """
+        self.unreadable_records = {}
+        missing_record = await self._read_missing_record()
         counts: Counter[int] = Counter()
         numbers = iter(range(1, last_number + 1))
         try:
             async with asyncio.TaskGroup() as group:
                 for _ in range(MAX_CONNECTIONS):
-                    group.create_task(self._read_records(numbers, counts, echo_count))
+                    group.create_task(self._read_records(numbers, counts, missing_record.error_status))
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
+        if missing_record.error_status:
+            # The error may have been temporary. Unnoticed echoes would then make lost records appear present.
+            missing_record = await self._read_missing_record()
+        counts.subtract(dict.fromkeys(counts, missing_record.echo_count))
         return _infer_copies(+counts)  # The unary plus drops the records that were not found.
 
-    async def _read_records(self, numbers: Iterator[int], counts: Counter[int], echo_count: int) -> None:
+    async def _read_missing_record(self) -> _MissingRecordResponse:
+        try:
+            mentions = await self._count_mentions(0, [0])
+        except StoreOperationError as error:
+            if not isinstance(error.failure, UnexpectedStatus):
+                raise
+            return _MissingRecordResponse(error_status=error.status)
+        return _MissingRecordResponse(echo_count=mentions[0])
+
+    async def _read_records(self, numbers: Iterator[int], counts: Counter[int], error_status: int | None) -> None:
         """Read the records in `numbers` one by one, and store in `counts` how often each is mentioned.
 
         Args:
-            echo_count: How often a response repeats the requested name even if the record does not exist.
+            error_status: The status of the error with which the service responds to a missing record, if it does.
         """
         for number in numbers:
-            counts[number] = (await self._count_mentions(number, [number]))[number] - echo_count
+            try:
+                counts[number] = (await self._count_mentions(number, [number]))[number]
+            except StoreOperationError as error:
+                if error.status != error_status:
+                    raise
+                self.unreadable_records[number] = AmbiguousReadStatus(error.status)
 
     async def _count_mentions(self, number: int, counted_numbers: Container[int]) -> Counter[int]:
         """Send the read request for a record, and count how often the response mentions each of `counted_numbers`.
@@ -178,12 +211,12 @@ class HttpStore(Store):
         async with asyncio.timeout(self.load.timeout_seconds if self.reads_all_records else None):
             failure = await iteration.run(self._check_read, send=send, request_id=f"{self.audit_id}-GET-{number}")
         if failure is not None:
-            raise StoreOperationError(failure)
+            raise StoreOperationError(failure, iteration.status)
         return mentions
 
     def _check_read(self, _index: int, _request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
-        is_missing_record = self.reads_all_records and response.status in _NOT_FOUND_STATUSES
-        return None if is_missing_record or response.status in _SUCCESS_STATUSES else ErrorStatus(response.status)
+        is_missing_record = self.reads_all_records and response.status in self._missing_statuses
+        return None if is_missing_record else check_response(ResponseExpected(), response)
 
     async def _scan_body(self, response: aiohttp.ClientResponse, counted_numbers: Container[int]) -> Counter[int]:
         mentions: Counter[int] = Counter()
@@ -202,7 +235,7 @@ class HttpStore(Store):
     async def close(self) -> None:
         """Close the connections of this client. Those of writes belong to the session, and are closed by the writer."""
         await self.client.close()
-        if self._is_writer:
+        if self._write_checker is not None:
             await self._session.close()
 
 

@@ -21,7 +21,6 @@ from raftchaos.http_client import describe_connect_error
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.probe_failures import (
-    ErrorStatus,
     NewestRecordsMissing,
     NoRecordsListed,
     NothingToVerify,
@@ -39,6 +38,7 @@ from raftchaos.model.state.probe_failures import (
     TooManyWrites,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
+from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.service_client import connect_failure, request_failure
 from raftchaos.probes.write_audit.http import open_http_stores
 from raftchaos.probes.write_audit.kafka import KafkaStore
@@ -87,7 +87,9 @@ class WriteAuditRecorder:
         self._write_log = WriteLog()
         # The largest number of nodes that have shared the load.
         self._sender_count = assignment.sender_count
-        self._write_store, self._read_store = _open_stores(load, self._audit_id, access, key)
+        self.response_checker = ResponseChecker()
+        """The checker that decides whether an HTTP response confirms a write."""
+        self._write_store, self._read_store = _open_stores(load, self._audit_id, access, key, self.response_checker)
         self._started_at = asyncio.get_running_loop().time()
         self._verification_due = asyncio.Event()
         self._has_confirmed_write = False
@@ -170,7 +172,7 @@ class WriteAuditRecorder:
                     return await self._write_store.write(number), None
             except _STORE_ERRORS as error:
                 failure = _store_failure(error, timeout_seconds)
-        status = failure.status if isinstance(failure, ErrorStatus) else 0
+                status = error.status if isinstance(error, StoreOperationError) else 0
         return status, failure
 
     # ---- Verification after the faults
@@ -252,18 +254,21 @@ class WriteAuditRecorder:
         # Force a new connection, because an old one may lead to a server that is no longer the primary.
         await self._read_store.close()
         numbers = await self._read_store.read(last_number)
+        for number, failure in self._read_store.unreadable_records.items():
+            if self._write_log.is_confirmed(number):
+                raise StoreOperationError(failure)  # An error does not prove that the record is lost.
         findings = self._write_log.compare(numbers, last_number, ordered=self._read_store.preserves_order)
         return findings, max(numbers, default=0)
 
 
-def _open_stores(load: LoadParameters, audit_id: str, access: ProbeAccess, key: str) -> tuple[Store, Store]:
+def _open_stores(load: LoadParameters, audit_id: str, access: ProbeAccess, key: str, write_checker: ResponseChecker) -> tuple[Store, Store]:
     """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
     assert load.ledger is not None
     assert load.url is not None
     read_url = load.ledger.read or load.url
     protocol = protocol_of(load.url)
     if protocol == "http":
-        return open_http_stores(load, read_url, audit_id, access, key)
+        return open_http_stores(load, read_url, audit_id, access, key, write_checker=write_checker)
     store_type = _STORE_TYPES[protocol]
     return store_type(load.url, load, audit_id, access), store_type(read_url, load, audit_id, access)
 

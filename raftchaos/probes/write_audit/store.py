@@ -37,9 +37,11 @@ class StoreResponseError(Exception):
 class StoreOperationError(Exception):
     """A write or read failed, and the cause is already classified as a `StoreFailure`."""
 
-    def __init__(self, failure: StoreFailure) -> None:
+    def __init__(self, failure: StoreFailure, status: int = 0) -> None:
         super().__init__(failure)
         self.failure = failure
+        self.status = status
+        """The HTTP status of the response, or 0 if there is none."""
 
 
 def parse_record_number(digits: bytes) -> int:
@@ -70,6 +72,8 @@ class Store(ABC):
         self.load = load
         self.audit_id = audit_id
         self.client = ServiceClient(access)
+        self.unreadable_records: dict[int, StoreFailure] = {}
+        """The records that the last `read` omitted although they may exist, each with the store's error."""
 
     async def prepare(self) -> None:  # noqa: B027 - Only HTTP stores need a preparation.
         """Do the work before a write that is not part of its latency, such as a login."""

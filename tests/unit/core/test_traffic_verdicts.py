@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
-from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
+from raftchaos.core.evaluation.samples import ClientTrafficSource, LoadSource, ProbeSource, TaskSample
 from raftchaos.core.fsm.commands import PauseTask, ResumeTask
 from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.core.stats.traffic_bucket import PendingRequests, StatusCounts
@@ -226,14 +226,14 @@ def test_without_a_hypothesis_the_verdict_says_what_clients_saw(late: int) -> No
 # ---- loads
 
 
-def run_under_load(driver: StateMachineDriver, bad: int, *probes: ResolvedProbe) -> None:
+def run_under_load(driver: StateMachineDriver, bad: int, *probes: ResolvedProbe, is_bad_before: bool = True) -> None:
     """Run a task with a ten-second fault and a load of which `bad` of 50 requests fail each second."""
     driver.accept("t", orchestration("parallel", steady_state=probes, load=(LOAD,)))
     while "t" in driver.state.tasks:
         driver.now_ms += 500
         if driver.now_ms % 1000 == 0:
-            for source in (ClientTrafficSource(), *map(ProbeSource, range(len(probes)))):
-                driver.tell("t", source, 50, bad)
+            for source in (ClientTrafficSource(), LoadSource(0), *map(ProbeSource, range(len(probes)))):
+                driver.tell("t", source, 50, bad if is_bad_before or driver.state.runs else 0)
         driver.settle()
 
 
@@ -252,7 +252,7 @@ def test_no_fault_is_injected_before_a_load_has_shown_a_healthy_baseline() -> No
 
 def test_the_requests_of_a_load_count_as_client_traffic() -> None:
     driver = StateMachineDriver()
-    run_under_load(driver, 50)
+    run_under_load(driver, 50, is_bad_before=False)
     assert driver.result("t").verdict == "observed"
     assert driver.result("t").explanation.reasons == (ClientsAllFailed(10, total_seconds=10),)
 

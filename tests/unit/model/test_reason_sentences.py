@@ -48,6 +48,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         f"'shop' was failing for 7 s: 7 of 20 checks failed ({FAILURE})",
     ),
     (
+        observations.NoResponseBaseline("editors", 0, STATUS_503),
+        "the load 'editors' has no baseline, because none of its requests succeeded (got status 503, expected 2xx)",
+    ),
+    (
         observations.OutageTooLong(observations.FailedRequests("shop", 0, 0), 12_400),
         "'shop' was failing for 12 s: the requests got no response",
     ),

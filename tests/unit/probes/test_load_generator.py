@@ -22,7 +22,7 @@ from raftchaos.model.state.probe_failures import (
     CertificatesUnreadable,
     ConnectFailed,
     ConnectRefused,
-    ErrorStatus,
+    UnexpectedStatus,
     ProbeFailure,
     ResponseTimeout,
     SenderWithoutLease,
@@ -147,7 +147,7 @@ async def test_an_error_status_counts_as_a_failure(service: Service) -> None:
     service.respond = broken
     load = Load(url=f"http://{service.address}/")
     await until(lambda: len(load.results) >= 3, 60.0)
-    assert set(await load.end()) == {ErrorStatus(503)}
+    assert set(await load.end()) == {UnexpectedStatus(503, ("2xx",))}
     assert all(result.has_response for result in load.results)
 
 
@@ -231,7 +231,7 @@ async def test_a_crashed_load_is_restarted(service: Service, monkeypatch: pytest
     loads.assign(assignment)
     await until(lambda: service.requests, 60.0)
     loads.assign(LoadAssignment({}, math.inf))
-    await until(lambda: not loads.collect_report().buckets, 60.0)
+    await until(lambda: not loads.collect_report().results, 60.0)
 
 
 async def test_the_number_of_open_requests_is_bounded(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:

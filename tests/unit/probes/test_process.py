@@ -197,7 +197,7 @@ async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> N
     (address, arrivals) = counted
     buckets = list[tuple[str, TrafficBucket]]()
     process = LoadProcess(
-        SystemClock(), ProbePolicy(), lambda key, bucket: buckets.append((key, TrafficBucket.decode(bucket)))
+        SystemClock(), ProbePolicy(), lambda result: buckets.append((result.key, TrafficBucket.decode(result.bucket)))
     )
     running = asyncio.create_task(process.run())
     process.set_loads({"t/0": ResolvedLoad("redis", LoadParameters(address=address, requests_per_second=50.0))})

@@ -1,0 +1,109 @@
+"""Collects the response baselines of a task on the leader, and delays the first fault until they exist.
+
+A *response baseline* describes the good responses to the requests of an HTTP probe or load before the first fault (see
+`raftchaos.model.state.response_shapes`). It comes about in three steps:
+
+1. The nodes send the shapes of good responses with their samples, and the leader merges them here.
+2. Just before the first fault, the planner writes the result to the replicated log.
+3. The nodes read it from there, and compare every later response with it (`raftchaos.probes.response_checks`).
+
+A baseline therefore never contains a response under the task's faults, and outlives every process and node.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, TaskSample
+from raftchaos.core.evaluation.slo import SloStatus
+from raftchaos.model.reasons.observations import NoResponseBaseline, NotProbedYet
+from raftchaos.model.state.probe_failures import ProbeFailure
+from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedOrchestration
+from raftchaos.model.state.response_shapes import ResponseBaseline, TaskBaselines, merge_baselines
+
+_MIN_GOOD_RESPONSES: Final = 5
+"""The number of good responses that a load needs before the first fault. A probe needs as many to count as healthy."""
+_MAX_COLLECTION_SECONDS: Final = 10
+"""A load with a low rate needs only as many good responses as it sends requests in this time, and at least one."""
+_FAILING_LOAD_TIMEOUT_MS: Final = 15_000
+"""The time after which a load without any good response ends the task.
+
+A probe of the load, and its write audit, give up sooner, because they can say more precisely what is wrong.
+"""
+
+
+@dataclass
+class _Responses:
+    """The responses to one probe or load so far."""
+
+    request_count: int
+    """The number of requests in the probe's or load's sequence, or 0 if it does not use HTTP."""
+    shapes: ResponseBaseline = ()
+    samples: int = 0
+    good: int = 0
+    first_failure_ms: int | None = None
+    last_failure_ms: int = 0
+    last_failure: ProbeFailure | None = None
+
+    def add(self, sample: ProbeSample) -> None:
+        """Count the responses of a sample, and merge their shapes."""
+        total, bad = sample.counts[0]
+        self.samples += 1
+        self.good += total - bad
+        if bad or sample.failure:
+            self.first_failure_ms = min(sample.at_ms, self.first_failure_ms or sample.at_ms)
+            self.last_failure_ms = max(sample.at_ms, self.last_failure_ms)
+            self.last_failure = sample.failure or self.last_failure
+        # Space in the replicated state is reserved only for requests that exist.
+        self.shapes = merge_baselines(self.shapes, sample.response_shapes or ())[: self.request_count]
+
+
+class BaselineCollector:
+    """The responses to the HTTP probes and loads of one task, before its first fault."""
+
+    def __init__(self, orchestration: ResolvedOrchestration) -> None:
+        self._orchestration = orchestration
+        self._probes = [_Responses(probe.http_request_count) for probe in orchestration.steady_state]
+        self._loads = [_Responses(load.http_request_count) for load in orchestration.load]
+
+    def on_sample(self, task_sample: TaskSample) -> None:
+        """Record a sample from before the first fault. Samples of other sources are ignored."""
+        match task_sample.source:
+            case ProbeSource(index) if index < len(self._probes):
+                self._probes[index].add(task_sample.sample)
+            case LoadSource(index) if index < len(self._loads):
+                self._loads[index].add(task_sample.sample)
+
+    def statuses(self) -> list[SloStatus]:
+        """Return a status for each probe and load whose baseline does not allow the first fault yet.
+
+        A probe that must pass before the faults has a baseline as soon as it is healthy, so it needs no status here.
+        Any other probe may fail before the faults, so one result of any kind is enough.
+        """
+        statuses = []
+        for probe, responses in zip(self._orchestration.steady_state, self._probes, strict=True):
+            if responses.request_count and ProbePhase.BEFORE not in probe.during and not responses.samples:
+                statuses.append(SloStatus(None, NotProbedYet(probe.name)))
+        for load, responses in zip(self._orchestration.load, self._loads, strict=True):
+            if responses.request_count and (status := _load_status(load, responses)):
+                statuses.append(status)
+        return statuses
+
+    def baselines(self) -> TaskBaselines | None:
+        """Return the baselines so far, or None if there has been no good HTTP response."""
+        probes = tuple(responses.shapes for responses in self._probes)
+        loads = tuple(responses.shapes for responses in self._loads)
+        return TaskBaselines(probes, loads) if any(probes) or any(loads) else None
+
+
+def _load_status(load: ResolvedLoad, responses: _Responses) -> SloStatus | None:
+    """Return why a load has no baseline, or None if it has one."""
+    reachable_count = int(_MAX_COLLECTION_SECONDS * load.parameters.requests_per_second)
+    required_count = max(1, min(_MIN_GOOD_RESPONSES, reachable_count))
+    if responses.good >= required_count:
+        return None
+    reason = NoResponseBaseline(load.name, responses.good, responses.last_failure)
+    failing_ms = 0 if responses.first_failure_ms is None else responses.last_failure_ms - responses.first_failure_ms
+    has_given_up = not responses.good and failing_ms >= _FAILING_LOAD_TIMEOUT_MS
+    return SloStatus(False if has_given_up else None, reason)

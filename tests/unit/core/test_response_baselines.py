@@ -1,0 +1,92 @@
+"""The leader stores the shapes of good responses before the first fault, and never afterward."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
+from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, SampleSource, TaskSample
+from raftchaos.core.fsm.commands import RecordBaselines
+from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.reasons.observations import FailedRequests, NoResponseBaseline
+from raftchaos.model.state.probe_failures import UnexpectedStatus
+from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedProbe
+from raftchaos.model.state.response_shapes import ResponseShape, TaskBaselines
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
+from tests.support.reasons import assert_reason
+
+LOAD = ResolvedLoad("editors", LoadParameters(url="http://shop/", requests_per_second=10.0))
+PROBE = ResolvedProbe("answers", "http", {"url": "http://shop/"}, {})
+TO_LOGIN = UnexpectedStatus(302, ("2xx",), "/login")
+
+
+def report(driver: StateMachineDriver, source: SampleSource, sample: ProbeSample, node: str = "n1") -> None:
+    """Deliver a sample, and let one second pass."""
+    driver.services.on_samples(driver.now_ms, driver.state, node, [TaskSample("t", source, sample)])
+    driver.settle()
+    driver.now_ms += 1000
+
+
+def good_responses(driver: StateMachineDriver, count: int, status: int = 200) -> ProbeSample:
+    return ProbeSample(driver.now_ms, ((count, 0),), response_shapes=(ResponseShape((status,), count=count),))
+
+
+def test_the_shapes_from_all_nodes_are_stored_before_the_first_fault_and_never_change() -> None:
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", load=(LOAD,)))
+    report(driver, LoadSource(0), good_responses(driver, 3))
+    assert not driver.state.runs
+    report(driver, LoadSource(0), good_responses(driver, 3, status=201), node="n2")
+    assert driver.state.runs
+    baselines = TaskBaselines(loads=((ResponseShape((200, 201), count=6),),))
+    assert driver.state.tasks["t"].response_baselines == baselines
+
+    driver.services = SteadyStateEvaluator()  # The leader changes.
+    report(driver, LoadSource(0), good_responses(driver, 9, status=303))
+    assert not driver.do(RecordBaselines(driver.term, "t", TaskBaselines()))["ok"]
+    assert driver.state.tasks["t"].response_baselines == baselines
+
+
+def test_a_load_without_a_good_response_prevents_the_faults() -> None:
+    driver = StateMachineDriver()
+    driver.accept("t", orchestration("parallel", load=(LOAD,)))
+    while "t" in driver.state.tasks:
+        report(driver, LoadSource(0), ProbeSample(driver.now_ms, ((10, 10),), TO_LOGIN))
+    result = driver.result("t")
+    assert (result.verdict, result.started_ms) == ("inconclusive", 0)
+    assert_reason(result.explanation, NoResponseBaseline, load="editors", last_failure=TO_LOGIN)
+
+
+def test_a_probe_that_applies_only_under_the_faults_has_a_baseline() -> None:
+    driver = StateMachineDriver()
+    probe = ResolvedProbe("answers", "http", {}, {}, during=(ProbePhase.CHAOS,))
+    driver.accept("t", orchestration("parallel", steady_state=(probe,)))
+    driver.settle()
+    assert not driver.state.runs
+    report(driver, ProbeSource(0), good_responses(driver, 1))
+    assert driver.state.runs
+    assert driver.state.tasks["t"].response_baselines == TaskBaselines(probes=((ResponseShape((200,)),),))
+
+
+@pytest.mark.parametrize(("has_baseline", "verdict"), [(True, "passed"), (False, "inconclusive")])
+def test_checks_count_only_if_the_node_has_received_the_baseline(has_baseline: bool, verdict: str) -> None:
+    driver = StateMachineDriver(nodes=1)
+    driver.accept("t", orchestration("parallel", step("one", 30.0), steady_state=(PROBE,)))
+    while "t" in driver.state.tasks:
+        is_compared = has_baseline and not driver.state.tasks["t"].collects_baselines
+        sample = ProbeSample(driver.now_ms, ((1, 0),)) if is_compared else good_responses(driver, 1)
+        report(driver, ProbeSource(0), sample)
+    assert driver.result("t").verdict == verdict
+
+
+def test_the_verdict_says_how_the_requests_of_a_load_failed() -> None:
+    driver = StateMachineDriver()
+    probe = ResolvedProbe("served", "traffic", {"load": "editors"}, {"errorShareBelow": 0.01})
+    driver.accept("t", orchestration("parallel", step("one", 30.0), steady_state=(probe,), load=(LOAD,)))
+    report(driver, LoadSource(0), good_responses(driver, 10))
+    while "t" in driver.state.tasks:
+        is_broken = any(run.live for run in driver.state.runs.values())
+        failed_sample = ProbeSample(driver.now_ms, ((10, 10),), TO_LOGIN, failed=10)
+        report(driver, ProbeSource(0), failed_sample if is_broken else ProbeSample(driver.now_ms, ((10, 0),)))
+    assert driver.result("t").verdict == "failed"
+    assert_reason(driver.result("t").explanation, FailedRequests, last_failure=TO_LOGIN)

@@ -1,0 +1,198 @@
+"""Responses under a fault are compared with the good responses before it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from functools import reduce
+
+import pytest
+from multidict import CIMultiDict
+
+from raftchaos import limits
+from raftchaos.model.http_requests import BodyExpected, ResponseExpected
+from raftchaos.model.state import response_shapes
+from raftchaos.model.state.probe_failures import (
+    ErrorInResponse,
+    IncompleteBody,
+    MediaTypeChanged,
+    RedirectChanged,
+    ResponseFailure,
+    UnexpectedStatus,
+)
+from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
+from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.response_shape import shape_of
+from raftchaos.records.record import MAX_INT64, pack, unpack
+
+NO_EXPECTATION = ResponseExpected()
+JSON = "application/json"
+HTML = "text/html"
+ANSWER = "Do not delete the backups"
+
+
+def page(text: str, media_type: str = "text/plain", status: int = 200) -> HttpResponse:
+    return HttpResponse(status, CIMultiDict({"Content-Type": f"{media_type}; charset=utf-8"}), text, True)
+
+
+def data(document: object) -> HttpResponse:
+    return page(json.dumps(document), JSON)
+
+
+def redirect(location: str, status: int = 303) -> HttpResponse:
+    return HttpResponse(status, CIMultiDict(Location=location), "", True)
+
+
+def events(*blocks: str) -> HttpResponse:
+    return page("".join(f"{block}\r\n\r\n" for block in blocks), "text/event-stream")
+
+
+def lines(*documents: object) -> HttpResponse:
+    return page("".join(f"{json.dumps(document)}\n" for document in documents), "application/x-ndjson")
+
+
+def compare(
+    before: Sequence[HttpResponse], during: HttpResponse, expected: ResponseExpected = NO_EXPECTATION
+) -> ResponseFailure | None:
+    """Collect a baseline, pass it through its stored form to another checker, and check a response there."""
+    collector = ResponseChecker()
+    for response in [*before] * 3:
+        assert collector.check(expected, response, method="POST") is None
+    checker = ResponseChecker()
+    checker.baseline = unpack(pack(collector.take_new_shapes()), ResponseBaseline)
+    failure = checker.check(expected, during, method="POST")
+    assert not checker.take_new_shapes()
+    return failure
+
+
+WORD = 'data: {"text": "a"}'
+START = "event: message_start\ndata: {}"
+DELTA = "event: content_block_delta\ndata: {}"
+STOP = "event: message_stop\ndata: {}"
+CHANGES = {
+    "login": (page("drafts"), redirect("/login?next=/a", 302), UnexpectedStatus(302, ("2xx",), "/login", ("200",))),
+    "401": (page("drafts"), page("no", status=401), UnexpectedStatus(401, ("2xx",), baseline=("200",))),
+    "form shown again": (redirect("/orders"), page("form"), UnexpectedStatus(200, ("3xx",), baseline=("303",))),
+    "form to login": (redirect("/orders"), redirect("/login", 302), RedirectChanged(302, "/login", ("/orders",))),
+    "id to word": (redirect("/17"), redirect("/login"), RedirectChanged(303, "/login", ("/{id}",))),
+    "other host": (redirect("/"), redirect("https://id.example/"), RedirectChanged(303, "id.example/", ("/",))),
+    "error parameter": (redirect("/orders"), redirect("/orders?error=db"), ErrorInResponse(303, "?error")),
+    "error page": (data([]), page("<html></html>", HTML), MediaTypeChanged(HTML, (JSON,))),
+    "empty": (page("drafts"), page("\n"), IncompleteBody("empty")),
+    "no content": (data([]), page("", status=204), IncompleteBody("empty")),
+    "half JSON": (data([1, 2]), page("[1,", JSON), IncompleteBody("invalidJson")),
+    "half page": (page("<html>a</html>", HTML), page("<html>", HTML), IncompleteBody("missingEnd", "</html>")),
+    "half answer": (page(ANSWER), page("Do not delete"), IncompleteBody("prefix")),
+    "half long answer": (page(ANSWER * 99), page(ANSWER * 50), IncompleteBody("prefix")),
+    "no sentinel": (events(WORD, "data: [DONE]"), events(WORD), IncompleteBody("missingEnd", "[DONE]")),
+    "no final event": (
+        events(START, DELTA, STOP),
+        events(START, DELTA),
+        IncompleteBody("missingEnd", "event: message_stop"),
+    ),
+    "no final line": (
+        lines({"done": False}, {"done": True}),
+        lines({"done": False}),
+        IncompleteBody("missingEnd", '"done":true'),
+    ),
+    "error event": (events(DELTA, STOP), events(DELTA, "event: error"), ErrorInResponse(200, "event: error")),
+    "errors": (data({"data": 1}), data({"data": None, "errors": ["db"]}), ErrorInResponse(200, '"errors"')),
+    "not ok": (data({"ok": True}), data({"ok": False}), ErrorInResponse(200, '"ok": false')),
+}
+
+
+@pytest.mark.parametrize(("before", "during", "failure"), CHANGES.values(), ids=CHANGES)
+def test_a_changed_shape_is_a_failure(before: HttpResponse, during: HttpResponse, failure: ResponseFailure) -> None:
+    assert compare([before], before) is None
+    assert compare([before], during) == failure
+
+
+HARMLESS = {
+    "same class": ([data({})], data({})._replace(status=202)),
+    "other id": ([redirect("/orders/17?token=a")], redirect("/orders/xKfjeUa/?token=b", 302)),
+    "other replica": ([redirect("http://10.0.0.1:80/orders")], redirect("http://10.0.0.2:80/orders")),
+    "other slug": ([redirect(f"/posts/{word}") for word in ("ant", "bee", "cat", "dog")], redirect("/posts/eel")),
+    "second shape": ([data([]), redirect("/orders")], redirect("/orders")),
+    "fallback": ([page(ANSWER)], page("Please ask again")),
+    "fallback at the end": ([page(ANSWER * 9 + "similar: ant, bee, cat")], page(ANSWER * 9 + "similar: none")),
+    "shorter JSON list": ([data(["ant", "bee", "cat"])], data([])),
+    "shorter text list": ([page("first line\nsecond line\n")], page("first line\n")),
+    "shorter JSON lines": ([lines({"done": True}, {"done": True})], lines({"done": False})),
+    "shorter page": ([page("<html>ant, bee</html>", HTML)], page("<html>ant</html>", HTML)),
+    "text that varied": ([page(ANSWER), page("Do not delete it")], page("Do not delete")),
+    "sometimes empty": ([page(ANSWER), page("")], page("")),
+    "shorter stream": ([events(START, DELTA, DELTA, STOP)], events(START, STOP, ": ping")),
+    "stream without an end": ([events(DELTA, DELTA)], events(DELTA)),
+    "no errors": ([data({"data": 1})], data({"data": 2, "errors": [], "error": None})),
+    "errors as usual": ([data({"errors": 3})], data({"errors": 4})),
+    "too large to read": ([data([1])], page("[1,", JSON)._replace(is_complete=False)),
+}
+
+
+@pytest.mark.parametrize(("before", "during"), HARMLESS.values(), ids=HARMLESS)
+def test_other_content_is_not_a_failure(before: list[HttpResponse], during: HttpResponse) -> None:
+    assert compare(before, during) is None
+
+
+def test_an_expectation_overrides_only_its_own_aspect() -> None:
+    status = ResponseExpected(status=[200, 204, "3xx", 503])
+    assert compare([data([])], page("busy", status=503), status) is None
+    assert compare([data([])], page("", status=204), status) is None
+    assert compare([data([])], page("oops"), status) == MediaTypeChanged("text/plain", (JSON,))
+    assert isinstance(compare([redirect("/orders")], redirect("/login", 302), status), RedirectChanged)
+
+    location = ResponseExpected(headers={"location": ["/*"]})
+    assert compare([redirect("/orders")], redirect("/queue"), location) is None
+
+    media_type = ResponseExpected(headers={"Content-Type": ["*"]})
+    assert compare([data([])], page("cached"), media_type) is None
+    assert compare([data([])], page("[", JSON), media_type) == IncompleteBody("invalidJson")
+
+    body = ResponseExpected(body=BodyExpected(contains="items"))
+    assert compare([data({"items": []})], data({"items": [], "errors": ["no prices"]}), body) is None
+    assert compare([data({"items": []})], page('{"items": [', JSON), body) == IncompleteBody("invalidJson")
+
+
+@pytest.mark.parametrize(
+    ("method", "response", "is_good"),
+    [
+        ("POST", redirect("/orders/17"), True),
+        ("POST", redirect("/admin/auth/user/", 302), True),
+        ("POST", redirect("/users/sign_in", 302), False),
+        ("POST", redirect("https://shop.example/orders", 308), False),
+        ("GET", redirect("/start", 302), False),
+        ("GET", page("no", status=404), False),
+    ],
+)
+def test_only_a_form_may_redirect_before_the_fault(method: str, response: HttpResponse, is_good: bool) -> None:
+    checker = ResponseChecker()
+    assert (checker.check(NO_EXPECTATION, response, method=method) is None) is is_good
+    assert bool(checker.take_new_shapes()) is is_good
+
+
+def test_a_redirect_that_first_appears_under_a_fault_confirms_nothing() -> None:
+    assert compare([], redirect("/orders")) == UnexpectedStatus(303, ("2xx",), "/orders")
+
+
+def test_a_shape_holds_no_secrets() -> None:
+    responses = [
+        redirect("https://alice:hunter@shop.example/reset/hunter2;sid=hunter?code=hunter#hunter"),
+        page("the key is hunter"),
+        data({"hunter": "hunter"}),
+        events(WORD, "data: hunter"),
+    ]
+    assert b"hunter" not in pack([shape_of(response) for response in responses])
+
+
+def test_a_shape_stays_small() -> None:
+    varied = [redirect("/" + "/".join([letter * 15] * 9), 302) for letter in "abcdefgh"]
+    varied += [page(ANSWER * 999, f"text/{'x' * 99}"), *(page("", f"a{n}/b", 200 + n) for n in range(99))]
+    merged = reduce(ResponseShape.merged_with, map(shape_of, varied))
+    assert unpack(pack(merged), ResponseShape) == merged
+
+    label = "x" * response_shapes.MAX_LABEL_LENGTH
+    labels = (label,) * response_shapes.MAX_VARIANTS
+    body = BodyShape(labels, True, True, label, MAX_INT64, "0" * response_shapes.MAX_FINGERPRINT_LENGTH)
+    largest = (ResponseShape(merged.statuses, labels, body, True, MAX_INT64),)
+    assert len(pack(TaskBaselines((largest, *[()] * limits.MAX_PROBES), ((),) * limits.MAX_LOADS))) <= response_shapes.MAX_SHAPE_BYTES
