@@ -48,10 +48,9 @@ from raftchaos.probes.http_sequence import (
     Sender,
     SequenceRun,
 )
-from raftchaos.probes.response import HttpResponse, drain_response, read_and_drain_response, read_response
+from raftchaos.probes.response import HttpResponse, read_and_drain_response, read_response
 from raftchaos.probes.response_checks import check_response
-from raftchaos.probes.service_client import ResponseReader
-from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ServiceClient
+from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ResponseReader, ServiceClient
 
 log = logging.getLogger(__name__)
 

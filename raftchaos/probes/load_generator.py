@@ -18,12 +18,9 @@ from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
 from raftchaos.address import parse_address
-from raftchaos.model.http_requests import SequenceRequest
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
-    ErrorStatus,
     ProbeFailure,
-    RequestFailure,
     ResponseTimeout,
     SenderOverloaded,
     SenderWithoutLease,
@@ -33,7 +30,6 @@ from raftchaos.model.state.probe_failures import (
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http_sequence import ExpectationCheck
 from raftchaos.probes.http_session import HttpSession
-from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.service_client import (
     DNS_CACHE_SECONDS,
@@ -248,9 +244,7 @@ class LoadGenerator:
         failure: ProbeFailure | None
         try:
             async with asyncio.timeout_at(scheduled_at + self._load.timeout_seconds):
-                failure = await iteration.run(
-                    check, request_id=f"{self._request_id_prefix}-{request_number}"
-                )
+                failure = await iteration.run(check, request_id=f"{self._request_id_prefix}-{request_number}")
         except TimeoutError:
             failure = iteration.name_request(ResponseTimeout(self._load.timeout_seconds))
         if failure is None and expect is not None:

@@ -18,7 +18,11 @@ from raftchaos.probes.write_audit import recorder
 
 
 async def write_and_verify(
-    load: LoadParameters, writes: int = 10, between: Callable[[], Any] = lambda: None, secret_dir: Path | None = None
+    load: LoadParameters,
+    writes: int = 10,
+    between: Callable[[], Any] = lambda: None,
+    secret_dir: Path | None = None,
+    read_timeout_seconds: float = 20.0,
 ) -> WriteAuditStatus:
     """Make the writes one after another, call `between`, and return the result of reading them back."""
     settings = WriteAuditRequest(load, 1, False, read_timeout_seconds)

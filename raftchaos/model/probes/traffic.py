@@ -58,9 +58,9 @@ class TrafficExpected(SpecModel):
         "Maximum share of the requests that may fail, above 0 and below 1, such as 0.01. Each request is counted "
         "once, when it ends. At a proxy, a status of 500 or above is a failure, and so are 3xx and 4xx statuses "
         "beyond their share before the first fault. For a load, a "
-        "response fails if it misses the load's `expect` or differs from the baseline. Redis, PostgreSQL and MySQL errors that mean the server cannot serve "
-        "requests, "
-        "such as READONLY, are failures too. One burst of failures of up to `hiccupSeconds` is not counted.",
+        "response fails if it misses the load's `expect` or differs from the baseline. Redis, PostgreSQL and MySQL "
+        "errors that mean the server cannot serve requests, such as READONLY, are failures too. One burst of failures "
+        "of up to `hiccupSeconds` is not counted.",
     ] = None
     latency: Annotated[LatencyObjective | None, "Latency objective: {belowMs, forShare}."] = None
     requests_per_second_above: Annotated[

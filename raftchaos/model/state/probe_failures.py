@@ -626,7 +626,13 @@ SessionFailure = (
 """A reason why an HTTP request could not be sent, or why its response could not be evaluated."""
 
 StoreFailure = (
-    RequestFailure | SequenceFailed | SessionFailure | StoreRequestFailed | StoreTlsFailed | AmbiguousReadStatus | SenderWithoutLease
+    RequestFailure
+    | SequenceFailed
+    | SessionFailure
+    | StoreRequestFailed
+    | StoreTlsFailed
+    | AmbiguousReadStatus
+    | SenderWithoutLease
 )
 """A failure of one attempt to write to, or read from, the store of a write audit."""
 

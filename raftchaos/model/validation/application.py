@@ -166,7 +166,13 @@ class _Expansion:
 
     def _build_load(self, entry: Mapping[str, Any], request_index: int, path: Path) -> dict[str, Any]:
         own_fields = {key: value for key, value in entry.items() if key != "request"}
-        return {"name": entry["request"], **self._build_parameters(own_fields, request_index, path)}
+        load = {"name": entry["request"], **self._build_parameters(own_fields, request_index, path)}
+        expect = entry.get("expect", {})
+        if isinstance(expect, Mapping):
+            # A load's limits on latency and errors are objectives of its traffic probes, so they are not inherited.
+            source = ("requests", request_index, "expect")
+            expect = self._copy(expect, (*path, "expect"), source, ("status", "headers", "body"))
+        return {**load, "expect": expect} if expect else load
 
     def _build_parameters(self, own_fields: Any, request_index: int, path: Path) -> Any:
         """Return the fields that send a request. The experiment's own fields take precedence.

@@ -261,7 +261,9 @@ class WriteAuditRecorder:
         return findings, max(numbers, default=0)
 
 
-def _open_stores(load: LoadParameters, audit_id: str, access: ProbeAccess, key: str, write_checker: ResponseChecker) -> tuple[Store, Store]:
+def _open_stores(
+    load: LoadParameters, audit_id: str, access: ProbeAccess, key: str, write_checker: ResponseChecker
+) -> tuple[Store, Store]:
     """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
     assert load.ledger is not None
     assert load.url is not None

@@ -188,7 +188,11 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         "the alert Errors was pending 3 times: the rule's `for` duration may hide a flapping service",
     ),
     (probe_failures.AlertExpired(), "the alert expired in Alertmanager without being resolved: Prometheus may be down"),
-    (probe_failures.AmbiguousReadStatus(500), "a confirmed record got status 500, as a missing one does; to count it as lost, set ledger.missingStatus to 500"),
+    (
+        probe_failures.AmbiguousReadStatus(500),
+        "a confirmed record got status 500, as a missing one does; to count it as lost, set "
+        "ledger.missingStatus to 500",
+    ),
     (probe_failures.TooManyOpenRequests(1000), "not sent, because 1000 other requests are waiting for a response"),
     (probe_failures.StoreRequestFailed("WRONGPASS"), "WRONGPASS"),
     (probe_failures.StoreRequestFailed(""), "the store returned an error"),
@@ -205,7 +209,10 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         "the login failed at POST /login: got status 403, expected 2xx or 3xx",
     ),
     (probe_failures.NothingToVerify(None), "no write was confirmed: none was sent"),
-    (probe_failures.NothingToVerify(probe_failures.UnexpectedStatus(503, ("2xx",))), "no write was confirmed: got status 503, expected 2xx"),
+    (
+        probe_failures.NothingToVerify(probe_failures.UnexpectedStatus(503, ("2xx",))),
+        "no write was confirmed: got status 503, expected 2xx",
+    ),
     (
         probe_failures.ReadBackFailed(probe_failures.ResponseTimeout(5)),
         "the records cannot be read: no response within 5 s",

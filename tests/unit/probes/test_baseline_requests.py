@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
+from raftchaos.core.stats.write_audit import WriteAuditRequest
 from raftchaos.model.http_requests import ResponseExpected, SequenceRequest
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.spec.write_audit import WriteAuditSpec

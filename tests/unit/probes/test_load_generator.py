@@ -22,12 +22,12 @@ from raftchaos.model.state.probe_failures import (
     CertificatesUnreadable,
     ConnectFailed,
     ConnectRefused,
-    UnexpectedStatus,
     ProbeFailure,
     ResponseTimeout,
     SenderWithoutLease,
     TlsHandshakeFailed,
     TooManyOpenRequests,
+    UnexpectedStatus,
 )
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.access import DirectAccess

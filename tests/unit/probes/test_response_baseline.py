@@ -195,4 +195,7 @@ def test_a_shape_stays_small() -> None:
     labels = (label,) * response_shapes.MAX_VARIANTS
     body = BodyShape(labels, True, True, label, MAX_INT64, "0" * response_shapes.MAX_FINGERPRINT_LENGTH)
     largest = (ResponseShape(merged.statuses, labels, body, True, MAX_INT64),)
-    assert len(pack(TaskBaselines((largest, *[()] * limits.MAX_PROBES), ((),) * limits.MAX_LOADS))) <= response_shapes.MAX_SHAPE_BYTES
+    assert (
+        len(pack(TaskBaselines((largest, *[()] * limits.MAX_PROBES), ((),) * limits.MAX_LOADS)))
+        <= response_shapes.MAX_SHAPE_BYTES
+    )

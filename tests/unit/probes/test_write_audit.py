@@ -29,6 +29,7 @@ from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import LoadAssignment
 from raftchaos.probes.load_runner import LoadRunner
+from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.write_audit import kafka, recorder
 from raftchaos.probes.write_audit.store import StoreResponseError
 from tests.support.documents import resolve_experiment
@@ -171,7 +172,7 @@ async def test_a_store_cannot_fill_the_memory_that_all_loads_share(url: str, hea
     async with await asyncio.start_server(flood, "127.0.0.1", 0) as server:
         url = url.format("{}:{}".format(*server.sockets[0].getsockname()))
         load = LoadParameters(url=url, requests_per_second=1, timeout_seconds=60, ledger=WriteAuditSpec())
-        _, store = recorder._open_stores(load, "book", DirectAccess(ProbePolicy()), "")
+        _, store = recorder._open_stores(load, "book", DirectAccess(ProbePolicy()), "", ResponseChecker())
         tracemalloc.start()
         try:
             with contextlib.suppress(StoreResponseError):
