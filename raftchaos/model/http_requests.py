@@ -37,7 +37,7 @@ PLACEHOLDER: Final = re.compile(rf"\$\{{({_CAPTURE_NAME})\}}")
 """The pattern of a placeholder. Its group is the name of the captured value."""
 SECRET_KEY: Final = "valueFrom"
 """The key of an object in a JSON body that stands for a secret."""
-FIELDS_WITH_SECRETS: Final = ("headers", "form", "body", "login", "sequence")
+FIELDS_WITH_SECRETS: Final = ("headers", "form", "body", "login", "sequence", "ledger")
 """The fields of a probe or load in which `{valueFrom: NAME}` may occur."""
 _ORIGIN: Final = re.compile(r"[^/]*//[^/?#]*")
 
@@ -205,15 +205,15 @@ class SequenceRequest(SpecModel):
         return names | {reference[SECRET_KEY] for reference in _secret_objects(parse_json_body(self.body))}
 
 
-_Requests = Annotated[list[SequenceRequest], Meta(min_length=1, max_length=limits.MAX_SEQUENCE_REQUESTS)]
+Requests = Annotated[list[SequenceRequest], Meta(min_length=1, max_length=limits.MAX_SEQUENCE_REQUESTS)]
 
 Login = Annotated[
-    _Requests | None,
+    Requests | None,
     "Requests that log in. They run first, and again after the service has rejected the session. Their cookies and "
     "captured values are available to all other requests.",
 ]
 RequestSequence = Annotated[
-    _Requests | None,
+    Requests | None,
     "Requests that are sent one after the other, with cookies, instead of a single request. `url` is then only the "
     "scheme, host and port.",
 ]
@@ -246,15 +246,25 @@ class RequestPlan(NamedTuple):
     ca_file: str | None = None
     verify: bool = True
     proxy_url: str | None = None
+    read_requests: Sequence[SequenceRequest] = ()
+    """The requests with which a write audit reads records back. They use the login, but nothing from `requests`."""
+
+    def all_requests(self) -> tuple[SequenceRequest, ...]:
+        """Return every request of the plan."""
+        return (*self.login, *self.requests, *self.read_requests)
+
+    def capture_names(self) -> set[str]:
+        """Return the names of the values that any request captures."""
+        return {name for request in self.all_requests() for name in request.capture or {}}
 
     def secret_names(self) -> set[str]:
         """Return the names of the secrets that the requests refer to."""
         names = {value.value_from for value in self.headers.values() if isinstance(value, SecretReference)}
-        return names.union(*(request.secret_names() for request in (*self.login, *self.requests)))
+        return names.union(*(request.secret_names() for request in self.all_requests()))
 
     def validate(self) -> Violation | None:
         """Return the first violation of the rules that involve several requests, or None."""
-        requests = (*self.login, *self.requests)
+        requests = self.all_requests()
         if violation := next(filter(None, (request.validate() for request in requests)), None):
             return violation
         if self.session_seconds is not None and not self.login:
@@ -269,16 +279,17 @@ class RequestPlan(NamedTuple):
         return validate_secret_transport(self.origin, header_names, verify=self.verify, proxy_url=self.proxy_url)
 
     def _validate_placeholders(self) -> Violation | None:
-        """Check that each value is captured before it is used. In a lone request, `${...}` is ordinary text."""
-        requests = (*self.login, *self.requests)
-        if len(requests) == 1:
+        """Check that each value is captured before it is used. Without any sequence, `${...}` is ordinary text."""
+        if not self.login and len(self.requests) == 1 and len(self.read_requests) <= 1:
             return None
-        captured_names: set[str] = set()
-        for request in requests:
-            if violation := _validate_captured(request.templates(), captured_names):
-                return violation
-            captured_names.update(request.capture or {})
-        return _validate_captured([value for value in self.headers.values() if isinstance(value, str)], captured_names)
+        for requests in (self.requests, self.read_requests):
+            captured_names: set[str] = set()
+            for request in (*self.login, *requests):
+                if violation := _validate_captured(request.templates(), captured_names):
+                    return violation
+                captured_names.update(request.capture or {})
+        header_values = [value for value in self.headers.values() if isinstance(value, str)]
+        return _validate_captured(header_values, self.capture_names())
 
 
 def _validate_captured(templates: Sequence[str], captured_names: set[str]) -> Violation | None:

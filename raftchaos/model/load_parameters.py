@@ -82,6 +82,12 @@ class LoadParameters(SpecModel):
         _, path = split_origin(self.url or "")
         return SequenceRequest(path=path, method=self.method, form=self.form, body=self.body)
 
+    def _read_requests(self) -> tuple[SequenceRequest, ...]:
+        if self.ledger is None or self.ledger.read is None:
+            return ()
+        _, path = split_origin(self.ledger.read)
+        return (*(self.ledger.before_read or ()), SequenceRequest(path=path))
+
     def request_plan(self) -> RequestPlan:
         """Return the requests of this load, which must have a `url`."""
         origin, _ = split_origin(self.url or "")
@@ -93,6 +99,7 @@ class LoadParameters(SpecModel):
             session_seconds=self.session_seconds,
             ca_file=self.ca_file,
             verify=self.verify,
+            read_requests=self._read_requests(),
         )
 
     def secret_names(self) -> set[str]:
@@ -135,8 +142,6 @@ class LoadParameters(SpecModel):
         if violation := self.ledger.validate_for(url, " ".join([url, *templates])):
             return violation
         read_origin, _ = split_origin(self.ledger.read or url)
-        if read_origin != plan.origin and (plan.login or plan.secret_names()):
-            return FieldConflict(
-                "ledger.read with the same scheme, host and port as url, because a login or secret is valid only there"
-            )
+        if read_origin != plan.origin and (plan.login or plan.secret_names() or self.ledger.before_read):
+            return FieldConflict("ledger.read with the same scheme, host and port as url, where the session is valid")
         return None

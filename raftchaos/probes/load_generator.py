@@ -126,6 +126,7 @@ class LoadGenerator:
         self._open_requests: dict[int, float | None] = {}
         """The scheduled time of each open request by its number, or None while the request waits for the login."""
         self._setup_failure: ProbeFailure | None = None  # If this is set, no request can be sent.
+        self._last_unsent_reason: ProbeFailure | None = None
         self.unsent_counts: Counter[ProbeFailure] = Counter()
         """The number of requests that this machine did not send, by reason.
 
@@ -178,7 +179,14 @@ class LoadGenerator:
                 )
             request_number += 1
 
+    def take_unsent_reason(self) -> ProbeFailure | None:
+        """Return why the latest request since the last call was started but not sent, such as a failed login."""
+        reason = self._last_unsent_reason
+        self._last_unsent_reason = None
+        return reason
+
     def _count_unsent(self, reason: ProbeFailure) -> None:
+        self._last_unsent_reason = reason
         if reason in self.unsent_counts or len(self.unsent_counts) < _MAX_UNSENT_REASONS:
             self.unsent_counts[reason] += 1
 

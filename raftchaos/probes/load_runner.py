@@ -79,7 +79,9 @@ class _RunningLoad:
             waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
         )
         shapes = self.response_checker.take_new_shapes()
-        result = LoadResult(self.key, bucket.encode(), self._last_failure, shapes or None)
+        unsent_reason = self._generator.take_unsent_reason()
+        failure = self._last_failure if self._request_count else unsent_reason
+        result = LoadResult(self.key, bucket.encode(), failure, shapes or None)
         self._request_count = 0
         self._failure_count = 0
         self._last_failure = None

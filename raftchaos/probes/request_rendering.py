@@ -68,9 +68,7 @@ class RequestRenderer:
         if isinstance(value, SecretReference):
             return False
         missing_names = set(PLACEHOLDER.findall(value)) - self._values.keys()
-        return any(
-            missing_names & (request.capture or {}).keys() for request in (*self._plan.login, *self._plan.requests)
-        )
+        return bool(missing_names) and not missing_names.isdisjoint(self._plan.capture_names())
 
     def _insert_values(self, template: str, encode: Callable[[str], str] = str) -> str:
         return PLACEHOLDER.sub(

@@ -233,9 +233,8 @@ spec:
                   - name
                   properties:
                     url:
-                      description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed,
-                        and a status of 400 or above is a failure. With a write audit (`ledger`), it may also be a Redis,
-                        PostgreSQL or Kafka URL.
+                      description: URL of the requests, such as http://shop.example:8080/checkout; redirects are not followed.
+                        With a write audit (`ledger`), it may also be a Redis, PostgreSQL or Kafka URL.
                       type: string
                       maxLength: 1024
                     address:
@@ -497,6 +496,53 @@ spec:
                       type: number
                       minimum: 1
                       maximum: 86400.0
+                    expect:
+                      description: 'The expected response, as in an `http` probe: {status, belowMs, headers, body}. In all
+                        other respects, a response must resemble those before the first fault. With `ledger`, such a response
+                        confirms a write.'
+                      type: object
+                      properties:
+                        status:
+                          description: Expected status code, such as 200 or 2xx, or a list.
+                          x-kubernetes-preserve-unknown-fields: true
+                        belowMs:
+                          description: Time limit for receiving the whole response, in milliseconds.
+                          type: number
+                          maximum: 600000.0
+                          minimum: 0
+                          exclusiveMinimum: true
+                        headers:
+                          description: Expected response headers, each with its value or a list of allowed values; * matches
+                            any characters.
+                          type: object
+                          maxProperties: 64
+                          additionalProperties:
+                            x-kubernetes-preserve-unknown-fields: true
+                        body:
+                          description: 'Expected content of the body: {contains, matches, jsonPath, equals}. Only the first
+                            MiB is read.'
+                          type: object
+                          properties:
+                            contains:
+                              description: A string that the text must contain.
+                              type: string
+                              minLength: 1
+                              maxLength: 1024
+                            matches:
+                              description: Regular expression (RE2) that must match somewhere in the text. Prefix it with
+                                (?i) to ignore case.
+                              type: string
+                              minLength: 1
+                              maxLength: 1024
+                            jsonPath:
+                              description: JSONPath (RFC 9535) that must select a value, such as $.status. If `equals` is
+                                set, the value must equal it.
+                              type: string
+                              minLength: 1
+                              maxLength: 1024
+                            equals:
+                              description: 'Expected value at jsonPath: a string, a number, true or false.'
+                              x-kubernetes-preserve-unknown-fields: true
                     caFile:
                       description: File on the sending node with the trusted certificates (PEM), instead of the system's.
                       type: string
@@ -520,11 +566,125 @@ spec:
                       properties:
                         read:
                           description: URL from which the records are read back; if omitted, the URL to which they are written.
-                            Required for HTTP. If the URL contains `{record}`, it is requested once for each record, and 404
-                            or 410 means that the record is missing. Otherwise, a single response must list all records. A
-                            response must contain the names of its records.
+                            Required for HTTP. If the URL contains `{record}`, it is requested once for each record, and `missingStatus`
+                            means that the record is missing. Otherwise, a single response must list all records. A response
+                            must contain the names of its records.
                           type: string
                           maxLength: 1024
+                        beforeRead:
+                          description: 'For HTTP: requests that precede each request to `read`, as in a `sequence`. `read`
+                            may contain values that they capture.'
+                          type: array
+                          minItems: 1
+                          maxItems: 16
+                          items:
+                            description: A request of a sequence or login. `${NAME}` in its path, headers, form or body inserts
+                              a captured value.
+                            type: object
+                            required:
+                            - path
+                            properties:
+                              path:
+                                description: Path and query on the host of `url`, such as /api/cart. It may also be just `${NAME}`,
+                                  to request a captured link such as a Location header.
+                                type: string
+                                maxLength: 1024
+                              method:
+                                description: Method of the request; default GET.
+                                type: string
+                                default: GET
+                              headers:
+                                description: 'Headers in addition to those of all requests. A value may be `{valueFrom: NAME}`.'
+                                type: object
+                                maxProperties: 64
+                                additionalProperties:
+                                  x-kubernetes-preserve-unknown-fields: true
+                              form:
+                                description: 'Fields of an HTML form, which are sent URL-encoded instead of `body`. A value
+                                  may be `{valueFrom: NAME}`.'
+                                type: object
+                                maxProperties: 64
+                                additionalProperties:
+                                  x-kubernetes-preserve-unknown-fields: true
+                              body:
+                                description: 'Body of the request: text, or data that is sent as JSON. Any value in the data
+                                  may be `{valueFrom: NAME}`.'
+                                type: string
+                                maxLength: 4096
+                              capture:
+                                description: 'Values to take from the response, by name: {header}, {jsonPath}, {formField}
+                                  or {cookie}. The request fails if one is missing. Captured values are treated as secrets.'
+                                type: object
+                                maxProperties: 8
+                                additionalProperties:
+                                  description: The place in a response from which a value is taken. Set exactly one field.
+                                  type: object
+                                  properties:
+                                    header:
+                                      description: Name of a response header.
+                                      type: string
+                                    jsonPath:
+                                      description: JSONPath (RFC 9535) of a string or number in the body.
+                                      type: string
+                                      minLength: 1
+                                      maxLength: 1024
+                                    formField:
+                                      description: Name of an `input` or `meta` element in the HTML of the body.
+                                      type: string
+                                      minLength: 1
+                                      maxLength: 1024
+                                    cookie:
+                                      description: Name of a cookie that this response or an earlier one has set.
+                                      type: string
+                              expect:
+                                description: 'The expected response: {status, belowMs, headers, body}.'
+                                type: object
+                                properties:
+                                  status:
+                                    description: Expected status code, such as 200 or 2xx, or a list.
+                                    x-kubernetes-preserve-unknown-fields: true
+                                  belowMs:
+                                    description: Time limit for receiving the whole response, in milliseconds.
+                                    type: number
+                                    maximum: 600000.0
+                                    minimum: 0
+                                    exclusiveMinimum: true
+                                  headers:
+                                    description: Expected response headers, each with its value or a list of allowed values;
+                                      * matches any characters.
+                                    type: object
+                                    maxProperties: 64
+                                    additionalProperties:
+                                      x-kubernetes-preserve-unknown-fields: true
+                                  body:
+                                    description: 'Expected content of the body: {contains, matches, jsonPath, equals}. Only
+                                      the first MiB is read.'
+                                    type: object
+                                    properties:
+                                      contains:
+                                        description: A string that the text must contain.
+                                        type: string
+                                        minLength: 1
+                                        maxLength: 1024
+                                      matches:
+                                        description: Regular expression (RE2) that must match somewhere in the text. Prefix
+                                          it with (?i) to ignore case.
+                                        type: string
+                                        minLength: 1
+                                        maxLength: 1024
+                                      jsonPath:
+                                        description: JSONPath (RFC 9535) that must select a value, such as $.status. If `equals`
+                                          is set, the value must equal it.
+                                        type: string
+                                        minLength: 1
+                                        maxLength: 1024
+                                      equals:
+                                        description: 'Expected value at jsonPath: a string, a number, true or false.'
+                                        x-kubernetes-preserve-unknown-fields: true
+                        missingStatus:
+                          description: 'If `read` contains `{record}`: the status with which the service says that a record
+                            does not exist, or a list; if omitted, 404 and 410.'
+                          x-kubernetes-preserve-unknown-fields: true
                         ordered:
                           description: 'For HTTP: whether the single response lists the records in the order of their writes,
                             so that the order can be checked; default false. For other stores, the order is always checked.'

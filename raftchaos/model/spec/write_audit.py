@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.http_requests import Requests
 from raftchaos.model.probes.base import CONNECTS_TO_URL, is_url
 from raftchaos.model.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, SpecModel
 from raftchaos.model.schema.secrets import SECRET_URL
@@ -85,6 +86,11 @@ class WriteAuditSpec(SpecModel):
         "record is missing. Otherwise, a single response must list all records. A response must contain the names of "
         "its records.",
     ] = None
+    before_read: Annotated[
+        Requests | None,
+        "For HTTP: requests that precede each request to `read`, as in a `sequence`. `read` may contain values that "
+        "they capture.",
+    ] = None
     missing_status: Annotated[
         Annotated[list[_Status], UNIQUE_ITEMS, ONE_OR_MORE] | None,
         "If `read` contains `{record}`: the status with which the service says that a record does not exist, or a "
@@ -128,6 +134,10 @@ class WriteAuditSpec(SpecModel):
             )
         if protocol == "http" and self.read is None:
             return MissingField("ledger.read: the URL from which the records can be read back")
+        if self.before_read is not None and protocol != "http":
+            return FieldConflict("ledger.beforeRead only with an HTTP url")
+        if any(RECORD_PLACEHOLDER in text for step in self.before_read or () for text in step.templates()):
+            return FieldConflict(f"{RECORD_PLACEHOLDER} in ledger.read, not in ledger.beforeRead")
         if self.missing_status is not None and RECORD_PLACEHOLDER not in (self.read or ""):
             return FieldConflict(f"ledger.missingStatus only if ledger.read contains {RECORD_PLACEHOLDER}")
         if self.ordered and RECORD_PLACEHOLDER in (self.read or ""):

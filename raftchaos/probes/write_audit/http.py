@@ -21,7 +21,7 @@ from raftchaos.model.http_requests import ResponseExpected, SequenceRequest, spl
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import SecretReference
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.model.state.probe_failures import AmbiguousReadStatus, RequestFailure, UnexpectedStatus
+from raftchaos.model.state.probe_failures import AmbiguousReadStatus, RequestFailure, SequenceFailed, UnexpectedStatus
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http_sequence import ExpectationCheck
 from raftchaos.probes.http_session import HttpSession
@@ -97,6 +97,7 @@ class HttpStore(Store):
         self.reads_all_records = RECORD_PLACEHOLDER in url
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session = session
+        self._preceding_requests = session.plan.read_requests[:-1]
         self._write_checker = write_checker
         self._missing_statuses = (load.ledger and load.ledger.missing_status) or _NOT_FOUND_STATUSES
 
@@ -204,17 +205,23 @@ class HttpStore(Store):
             return await drain_response(response)
 
         async def send(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+            if not iteration.sequence.is_at_last_request:
+                return await self.client.send(self._session.plan, request, "pool")
             return await self.client.send(self._session.plan, request, "pool", count)
 
         _, path = split_origin(self._insert_record_name(self.url, number))
-        iteration = self._session.begin([SequenceRequest(path=path)])
+        iteration = self._session.begin([*self._preceding_requests, SequenceRequest(path=path)])
         async with asyncio.timeout(self.load.timeout_seconds if self.reads_all_records else None):
             failure = await iteration.run(self._check_read, send=send, request_id=f"{self.audit_id}-GET-{number}")
-        if failure is not None:
-            raise StoreOperationError(failure, iteration.status)
-        return mentions
+        if failure is None:
+            return mentions
+        if not iteration.sequence.is_at_last_request:
+            raise StoreOperationError(failure)  # The status of an earlier request says nothing about the record.
+        raise StoreOperationError(failure.cause if isinstance(failure, SequenceFailed) else failure, iteration.status)
 
-    def _check_read(self, _index: int, _request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+    def _check_read(self, index: int, request: SequenceRequest, response: HttpResponse) -> RequestFailure | None:
+        if index < len(self._preceding_requests):
+            return check_response(request.expect or ResponseExpected(), response, may_redirect=request.method != "GET")
         is_missing_record = self.reads_all_records and response.status in self._missing_statuses
         return None if is_missing_record else check_response(ResponseExpected(), response)
 

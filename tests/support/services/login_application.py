@@ -88,6 +88,8 @@ class LoginApplication:
             case "POST", "/notes":
                 self.notes.append(str((await request.post())["text"]))
                 return web.Response(status=303, headers={"Location": "/notes"})
+            case "GET", "/notes" if request.query.get("cart", "a&b=c/d") != "a&b=c/d":
+                return web.Response(status=400)
             case "GET", "/notes":
                 return web.Response(text="\n".join(["notes", *self.notes]))
             case "GET", "/hang":

@@ -31,8 +31,9 @@ from raftchaos.probes import http_session
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.http import HttpProber
-from raftchaos.probes.ipc import ProbeResult
+from raftchaos.probes.ipc import LoadAssignment, ProbeResult
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
+from raftchaos.probes.load_runner import LoadRunner
 from raftchaos.probes.runner import create_prober, run_probe_once
 from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
 from tests.support.ledgers import anomaly_ranges, write_and_verify
@@ -236,12 +237,24 @@ async def test_the_iterations_of_a_load_share_one_login(application: LoginApplic
         await running
 
 
+async def test_a_load_reports_why_its_login_failed(application: LoginApplication, tmp_path: Path) -> None:
+    application.password = "other"
+    load = load_parameters(url=f"{application.url}/home", login=FORM_LOGIN)
+    runner = LoadRunner(DirectAccess(ProbePolicy(secret_dir=tmp_path), load))
+    lease_end = SystemClock.boot() + 600
+    runner.assign(LoadAssignment({"key": ResolvedLoad("users", load)}, lease_end))
+    await until(lambda: isinstance(runner.collect_report().results[0].last_failure, LoginFailed), 60.0)
+    runner.assign(LoadAssignment({}, lease_end))
+    await until(lambda: not runner.collect_report().results, 60.0)
+    assert application.login_attempts == 1
+
+
 def ledger(application: LoginApplication) -> LoadParameters:
     return load_parameters(
         url=application.url,
         login=FORM_LOGIN,
         sequence=[{"path": "/home"}, {"path": "/notes", "method": "POST", "form": {"text": "{record}"}}],
-        ledger={"read": f"{application.url}/notes", "settleSeconds": 0},
+        ledger={"beforeRead": PURCHASE[:1], "read": application.url + "/notes?cart=${cart}", "settleSeconds": 0},
     )
 
 
