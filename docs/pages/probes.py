@@ -58,6 +58,29 @@ file. They cannot reach link-local addresses, where clouds serve credentials, un
 `--probe-link-local`. Headers, bodies and credentials are hidden in API responses, but they are stored in the cluster's
 log, so use a read-only token ([security](security.md)).
 
+## What counts as a good response
+
+An `http` probe, a load and a `ledger` judge HTTP responses by the same rules. Before the first fault, a response needs
+a 2xx status. A request that submits something, such as a POST, may also be confirmed with a 302 or 303 redirect, unless
+that leads to a page named like a login. Any other status needs `expect.status`.
+
+These responses form the *response baseline*. Each request of a sequence has its own. From the first fault on, a
+response fails if it differs from all of them in one of these aspects:
+
+| aspect | example of a failure | not compared if `expect` has |
+|---|---|---|
+| status class | 200 becomes 302 or 401; a form's 303 becomes 200 | `status` |
+| redirect target, without IDs and query | `/orders/17` becomes `/login` | a `Location` header |
+| content type | JSON becomes HTML | a `Content-Type` header |
+| reported errors | JSON gains `error`, `errors` or `"success": false`; a stream ends with an error event | `body` |
+| length | the body is empty, or is only the beginning of a plain text that never varied | `body` |
+| end | JSON is invalid; `</html>` is missing; a stream lacks its final event, such as `[DONE]` | (always compared) |
+
+Other content may change, so a fallback or a shorter list is a good response. For the same reason, an error page that
+has the usual status and content type is not recognized: use `expect.body` to require something that it lacks. Bodies
+are compared only up to 1 MiB for a probe, and 256 KiB for a load. The baseline is stored in the cluster, so it survives
+the loss of a process, a node or the leader.
+
 ## Fields of a probe
 """
 

@@ -23,7 +23,6 @@ from raftchaos.files import absolute_path, read_regular_file
 from raftchaos.identity.private_files import check_private_file
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.model.reasons.probe_failure_text import describe_failure
-from raftchaos.model.schema.secrets import HIDDEN
 from raftchaos.model.state.probe_failures import ProbeFailure, UnexpectedStatus
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.statuses import Verdict
@@ -99,7 +98,7 @@ class Notifier:
             ResolvedProbe(self.name, "http", request, {"status": ["2xx"]}, timeout_seconds=limits.NOTICE_TIMEOUT)
         )
         if isinstance(failure, UnexpectedStatus) and failure.redirect is not None:
-            failure = replace(failure, redirect=HIDDEN)  # The redirect may reveal the receiver's secret URL.
+            failure = replace(failure, redirect=None)  # The redirect may reveal the receiver's secret URL.
         if failure is not None:
             raise DeliveryError(describe_failure(failure))
 

@@ -38,7 +38,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
     excerpt,
 )
-from raftchaos.model.state.response_shapes import ResponseBaseline, ResponseShape, matches_label, merge_baselines
+from raftchaos.model.state.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
 from raftchaos.probes import response_shape
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.response import HttpResponse
@@ -163,7 +163,7 @@ def _compare_with_baseline(
     if target is not None:
         if "location" in expected_headers:
             return None
-        if not matches_label(baseline.redirects, target):
+        if not response_shape.is_usual_target(baseline, target):
             return RedirectChanged(response.status, target, baseline.redirects)
     if not baseline.reports_error and (error := response_shape.error_indicator(response)):
         # A response that reports an error does not pretend to be complete, so the user's expectation alone decides.

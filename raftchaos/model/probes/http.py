@@ -74,7 +74,8 @@ class HttpExpected(PolledExpected):
     """
 
     status: Annotated[
-        StatusPatterns | None, "Expected status code, such as 200 or 2xx, or a list; default: any 2xx status."
+        StatusPatterns | None,
+        "Expected status code, such as 200 or 2xx, or a list; if omitted, as before the first fault.",
     ] = None
     below_ms: Annotated[Latency | None, "Time limit for receiving the whole response, in milliseconds."] = None
     headers: ExpectedHeaders = None

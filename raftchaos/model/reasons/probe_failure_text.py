@@ -222,7 +222,7 @@ def _describe_status(failure: probe_failures.UnexpectedStatus) -> str:
         actual += f" to {failure.redirect}"
     if failure.baseline:
         return f"got {actual}; before the fault: {' or '.join(failure.baseline)}"
-    advice = "" if failure.redirect is None else " (redirects are not followed; set expect.status to accept one)"
+    advice = "" if failure.redirect is None else " (redirects are not followed: add a login, or set expect.status)"
     return f"got {actual}, expected {' or '.join(failure.expected)}{advice}"
 
 

@@ -27,7 +27,7 @@ MAX_FINGERPRINT_LENGTH: Final = 128
 WILDCARD: Final = "*"
 """The last character of a label that matches every label with the same beginning."""
 MAX_SHAPE_BYTES: Final = 768
-"""An upper bound on the size of an encoded shape, with room for the rest of `TaskBaselines`."""
+"""An upper bound on the size of an encoded shape, including the overhead of `TaskBaselines`."""
 _MAX_STATUSES: Final = 16
 """The number of statuses that a shape lists. A real endpoint uses two or three."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
-from raftchaos.agent.sample_reporter import SampleReporter
+from raftchaos.agent.sample_reporter import BaselinesByKey, SampleReporter
 from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
@@ -21,6 +21,7 @@ from raftchaos.core.fsm.commands import (
     FinishTask,
     PauseTask,
     PlanRuns,
+    RecordBaselines,
     ResumeTask,
     SubmitTask,
     encode,
@@ -38,6 +39,7 @@ from raftchaos.model.state.resolved import (
     SourcePolicy,
     TargetRule,
 )
+from raftchaos.model.state.response_shapes import ResponseShape, TaskBaselines
 from tests.support.agent.lease_cluster import LeaseCluster, LeasePeer
 from tests.support.core.state_machine_driver import PROBE_FAILED, PROBE_PASSED, PROBE_UNAVAILABLE, orchestration, probe
 from tests.support.probe_results import FAILURE_BY_OUTCOME, STATUS_503
@@ -60,6 +62,7 @@ class ReporterHarness:
         self.peers = {name: LeasePeer(cluster, name) for name in cluster.names}
         self.probes_by_key: dict[str, ResolvedProbe] = {}
         self.loads: list[Mapping[str, ResolvedLoad]] = []
+        self.baselines: list[tuple[BaselinesByKey, BaselinesByKey]] = []
         self.health = HealthReading()
         self.analysis = AnalystReport()
         self.received: dict[str, list[TaskSample]] = {name: [] for name in cluster.names}
@@ -67,6 +70,7 @@ class ReporterHarness:
             self.peers["b"].this,
             set_probes=self._set_probes,
             set_loads=self.loads.append,
+            set_baselines=lambda probes, loads: self.baselines.append((probes, loads)),
             latest_health=lambda: self.health,
             latest_analysis=lambda: self.analysis,
         )
@@ -222,6 +226,23 @@ def test_sampling_starts_at_approval_and_includes_the_preceding_baseline() -> No
         assert not harness.probes_by_key
         await log.propose("yes", encode(ApproveTask("t"), Caller("grace", "operator", "", SOCKET)))
         await until(lambda: sources_and_counts(harness.received["a"]) == [(ProbeSource(0), ((10, 0),))], 1.0)
+
+    run_scenario(scenario)
+
+
+def test_a_node_takes_the_response_baselines_from_the_replicated_state() -> None:
+    async def scenario(harness: ReporterHarness) -> None:
+        leader = harness.peers["a"]
+        load = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=5.0))
+        experiment = orchestration(steady_state=(ResolvedProbe("answers", "http", {}, {}),), load=(load,))
+        await leader.log.propose("t", encode(SubmitTask("t", experiment)))
+        await until(lambda: harness.peers["b"].state().tasks, 1.0)
+        assert harness.baselines[-1] == ({}, {})
+        page = (ResponseShape((200,)),)
+        form = (ResponseShape((303,), ("/orders",)),)
+        baselines = TaskBaselines(probes=(page,), loads=(form,))
+        await leader.log.propose("b", encode(RecordBaselines(leader.state().term, "t", baselines)))
+        await until(lambda: harness.baselines[-1] == ({"t/0": page}, {"t/0": form}), 1.0)
 
     run_scenario(scenario)
 

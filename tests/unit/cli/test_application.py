@@ -12,6 +12,7 @@ import yaml
 from raftchaos import scenarios
 from raftchaos.cli.files import experiments_of, read_documents
 from raftchaos.errors import InvalidDocument
+from raftchaos.model.http_requests import ResponseExpected
 from raftchaos.model.loader import load_documents, parse_submission
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
@@ -78,11 +79,18 @@ def test_the_fields_of_a_probe_or_load_take_precedence() -> None:
         + "  load: [{request: orders, url: 'http://127.0.0.1:13000', requestsPerSecond: 5}]\n"
     )
     experiment = submit()
-    (probe,) = experiment.steady_state
+    probe, _recovery_check = experiment.steady_state
     assert (probe.name, probe.expect["belowMs"], probe.during) == ("fast", 300, ("after",))
     (load,) = experiment.load
     assert (load.name, load.parameters.url) == ("orders", "http://127.0.0.1:13000/orders?page=1")
     assert load.parameters.login
+
+
+def test_a_load_expects_the_response_of_its_request_but_not_its_latency() -> None:
+    APPLICATION_FILE.write_text(APPLICATION.replace("belowMs: 2500", "belowMs: 2500, status: 302"))
+    EXPERIMENT_FILE.write_text(EXPERIMENT + "  load: [{request: orders, name: users, requestsPerSecond: 5}]\n")
+    (load,) = submit().load
+    assert load.parameters.expect == ResponseExpected(status=[302])
 
 
 def test_an_assertion_about_a_probe_of_every_request_applies_to_each() -> None:

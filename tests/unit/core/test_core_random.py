@@ -39,6 +39,7 @@ from raftchaos.model.state.resolved import (
     SafetyLimits,
     TargetRule,
 )
+from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import RunStatus, Survival
 from raftchaos.model.state.schedules import Freeze, Schedule
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
@@ -387,6 +388,7 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),
     SteadyStateReason | None: st.none() | _REASONS,
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
+    TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
     Findings: st.fixed_dictionaries({"failed": st.integers(0, 3), "turn": st.none() | st.integers(0, 3)}),
     Schedule: st.fixed_dictionaries(
         {

@@ -76,6 +76,7 @@ CHANGES = {
     "form shown again": (redirect("/orders"), page("form"), UnexpectedStatus(200, ("3xx",), baseline=("303",))),
     "form to login": (redirect("/orders"), redirect("/login", 302), RedirectChanged(302, "/login", ("/orders",))),
     "id to word": (redirect("/17"), redirect("/login"), RedirectChanged(303, "/login", ("/{id}",))),
+    "id to page": (redirect("/a/7"), redirect("/a/failed"), RedirectChanged(303, "/a/failed", ("/a/{id}",))),
     "other host": (redirect("/"), redirect("https://id.example/"), RedirectChanged(303, "id.example/", ("/",))),
     "error parameter": (redirect("/orders"), redirect("/orders?error=db"), ErrorInResponse(303, "?error")),
     "error page": (data([]), page("<html></html>", HTML), MediaTypeChanged(HTML, (JSON,))),
@@ -111,6 +112,7 @@ def test_a_changed_shape_is_a_failure(before: HttpResponse, during: HttpResponse
 HARMLESS = {
     "same class": ([data({})], data({})._replace(status=202)),
     "other id": ([redirect("/orders/17?token=a")], redirect("/orders/xKfjeUa/?token=b", 302)),
+    "id without digits": ([redirect("/orders/a7k2p0")], redirect("/orders/qhzkwe")),
     "other replica": ([redirect("http://10.0.0.1:80/orders")], redirect("http://10.0.0.2:80/orders")),
     "other slug": ([redirect(f"/posts/{word}") for word in ("ant", "bee", "cat", "dog")], redirect("/posts/eel")),
     "second shape": ([data([]), redirect("/orders")], redirect("/orders")),
