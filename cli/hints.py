@@ -2,8 +2,8 @@
 
 A fault in a proxy affects nothing while no client uses the proxy, so the user gets a *warning* about unused proxies
 when the experiment starts. If the *task* (the submitted experiment) ends without a conclusive verdict, the user gets
-*corrections*, which are hints on what to fix. They cover the usual causes: a service that bypasses its proxies, and a
-dependency that is down.
+*corrections*, which are hints on what to fix. They cover the usual causes: a service that bypasses its proxies, a
+probed page that does not need the dependency, and a dependency that is down.
 
 A fault's *touched* counter is the number of requests, connections or other units that the fault has affected.
 """
@@ -24,7 +24,7 @@ from raftchaos.model.state.statuses import ReasonCategory, Verdict
 
 if TYPE_CHECKING:
     from raftchaos.client import Client
-    from raftchaos.model.api.tasks import PreviewAnswer, TaskView
+    from raftchaos.model.api.tasks import FaultView, PreviewAnswer, TaskView
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.
@@ -32,6 +32,9 @@ _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 The warning still precedes the first fault, because the experiment's initial health check takes longer than this.
 """
 _POLL_INTERVAL_SECONDS: Final = 0.5
+_READ_ONLY_ERRORS: Final = ("read_only_sql_transaction", "read_only", "readonly")
+"""The values of the parameter `error` with which PostgreSQL, MySQL and Redis still serve reads."""
+_READING_METHODS: Final = frozenset({"GET", "HEAD"})
 _UpstreamErrors = dict[tuple[str, str], int]
 """The number of failed upstream connections, by proxy name and upstream address."""
 
@@ -56,8 +59,8 @@ async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) 
         advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             advice = ": start your service with `raftchaos exec`"
-        # A proxy with open connections is in use, even if the service is idle and has sent nothing recently.
-        if not (proxy and proxy.stats and proxy.stats.active):
+        # A service that has connected earlier knows the proxy, even if it has sent nothing recently.
+        if not (proxy and proxy.stats and proxy.stats.connections):
             warnings.append(f"no client has connected to the proxy {name} yet{advice}")
     return warnings
 
@@ -93,7 +96,10 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
         with contextlib.suppress(RaftchaosError):
-            if proxy_hints := await unused_proxy_warnings(client, view) or await _bypassed_proxy_hints(client, view):
+            # A service that connects on demand looks the same whether it bypasses the proxy or the page needs no call.
+            if warnings := await unused_proxy_warnings(client, view):
+                return [f"{warning}, and probe a page that needs it" for warning in warnings]
+            if proxy_hints := unreached_request_hints(view) or await _bypassed_proxy_hints(client, view):
                 return proxy_hints
         return ["the fault touched nothing: make sure that your service uses its target (see `raftchaos proxy list`)"]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
@@ -109,6 +115,27 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
         ]
         return proxy_hints or ["your service was not healthy: start it and its dependencies, or correct `steadyState`"]
     return []
+
+
+def unreached_request_hints(view: TaskView) -> list[str]:
+    """Return which request to probe instead, if the task was inconclusive because its requests evade a fault."""
+    for reason in view.reasons[:1]:
+        if reason.code == "dependencyNotUsed":
+            proxies = " or ".join(reason.facts["proxies"]["first"])
+            return [f"probe a page that needs {proxies} (if this one does, your service bypasses the proxy)"]
+        if reason.code == "faultTouchedNothing":
+            faults = (fault for step in view.steps if step.name == reason.facts["step"] for fault in step.faults)
+            if any(fault.type == reason.facts["fault"] and _affects_only_writes(fault) for fault in faults):
+                return ["the fault affects only writes: use a request that writes, such as one with `method: POST`"]
+    return []
+
+
+def _affects_only_writes(fault: FaultView) -> bool:
+    """Return whether a fault imitates a read-only server, or matches only HTTP methods that write."""
+    methods = (fault.common.match or {}).get("method")
+    if methods:
+        return _READING_METHODS.isdisjoint([methods] if isinstance(methods, str) else methods)
+    return fault.parameters.get("error") in _READ_ONLY_ERRORS
 
 
 async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:

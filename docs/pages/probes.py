@@ -81,6 +81,30 @@ has the usual status and content type is not recognized: use `expect.body` to re
 are compared only up to 1 MiB for a probe, and 256 KiB for a load. The baseline is stored in the cluster, so it survives
 the loss of a process, a node or the leader.
 
+## Calls per request
+
+A fault on a dependency says nothing about a page that never calls it, even if it affects a worker that polls the same
+dependency. raftchaos therefore measures how many calls one request of each `http` probe, `tcp` probe and load makes
+through each proxy. A *call* is one round trip: a request, a query, or a pipeline of commands. The calls that begin
+while a request is in progress are compared with the *background* calls between the requests and before the experiment.
+To keep out of step with pollers, each interval of a probe is shortened at random by up to a tenth.
+
+If the service survived, the measurement decides the verdict:
+
+- If some request calls the dependency, if only when a cache misses or another dependency fails, the task has *passed*.
+  The verdict names any other requests that do not call it.
+- If no request calls it, the task is *inconclusive*: "GET /api/issues does not use redis".
+- If the background is too busy or irregular to tell, the task has *passed*, and the verdict says that this could not be
+  measured. It is *inconclusive* if a fault that delays every call has delayed no request.
+
+There are three exceptions:
+
+- A breach is always a breach, because a worker can take the whole service down.
+- The rule does not apply to faults on pods, or if the verdict also rests on something that sees more than raftchaos's
+  own requests: any other type of probe, such as `traffic` on a proxy or `prometheus`, or an assertion about the proxy.
+  Add one of those to test a worker, or a service that calls its dependency over 100 ms after it has responded.
+- The writes of a `ledger` may be queued, so they count as not using a dependency only if nothing called it.
+
 ## Fields of a probe
 """
 

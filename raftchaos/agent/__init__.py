@@ -10,8 +10,9 @@ to this node with the runs that are in progress here, and injects or reverts fau
 - On every node: `agent` executes the loop, `reconcile` makes the loop's decisions, and `run_status` tracks and reports
   runs. `start_throttle` avoids asking to start a run when the cluster would refuse. `registration` adds the node to the
   cluster's node registry, `lease_renewer` renews the lease, and `halts` handles emergency stops. `sample_reporter`
-  sends the results of health checks to the leader. `hooks` performs the HTTP requests and commands that a task
-  triggers. `proxy_config` and `proxy_manager` maintain the node's proxies.
+  sends the results of health checks to the leader, and `call_timing` adds when requests and calls took place. `hooks`
+  performs the HTTP requests and commands that a task triggers. `proxy_config` and `proxy_manager` maintain the node's
+  proxies.
 - On the leader only: `leader` grants leases and advances the tasks, `scheduler` starts scheduled tasks, and
   `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - Between peers: `capability_check` asks nodes whether they can run a task, `membership` adds and removes members, and

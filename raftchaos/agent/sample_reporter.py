@@ -8,7 +8,7 @@ task must meet in addition to its probes.
 `SampleReporter` starts the probes and loads that are assigned to this node. It also samples the traffic of the node's
 proxies, which report their statistics in one-second *traffic buckets*. `AssertionSampler` adds the samples that
 assertions need. These count the requests that arrive at proxies, and the anomalies that a child process, the *analyst*,
-detects. The leader evaluates all samples.
+detects. `raftchaos.agent.call_timing` adds the times of calls and requests. The leader evaluates all samples.
 
 Samples are numbered, and are resent until the leader acknowledges them. They stay buffered until all tasks have ended,
 so that they can all be sent again to a new leader.
@@ -24,6 +24,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.agent.call_timing import CallTimingSampler
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.core.evaluation.samples import (
@@ -41,6 +42,7 @@ from raftchaos.core.evaluation.traffic import TrafficProbe, sample_from_bucket
 from raftchaos.core.evaluation.write_audit import read_timeout_seconds
 from raftchaos.core.planning.probe_assignment import ProbeAssignmentCache, assigned_nodes
 from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
@@ -189,6 +191,7 @@ class SampleReporter:
         self._sent_at = float("-inf")
         self._probe_assignment = ProbeAssignmentCache()
         self._assertion_sampler = AssertionSampler(latest_analysis)
+        self._call_timing_sampler = CallTimingSampler(peer.clock)
         self._last_inputs: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
         self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
         self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
@@ -206,6 +209,7 @@ class SampleReporter:
     def on_bucket(self, bucket: bytes) -> None:
         """Sample one second of proxy traffic. Also sample the node's health if there is a new reading."""
         now_ms = self._now_ms()
+        self._extend(self._call_timing_sampler.on_bucket(bucket))
         if not self._tasks:
             self._baseline_buckets.append((now_ms, bucket))
             return
@@ -219,8 +223,7 @@ class SampleReporter:
         for (task_id, index), probe in self._traffic_probes.items():
             if probe.parameters.load is None:
                 self._add(task_id, ProbeSource(index), sample_from_bucket(now_ms, bucket, probe))
-        for sample in self._assertion_sampler.on_bucket(now_ms, bucket):
-            self._append(sample)
+        self._extend(self._assertion_sampler.on_bucket(now_ms, bucket))
         health_reading = self._latest_health()
         if health_reading.number != self._last_health_reading_number:
             self._last_health_reading_number = health_reading.number
@@ -246,6 +249,7 @@ class SampleReporter:
         if owner is None:
             return  # These are the last requests of a task that has ended.
         now_ms = self._now_ms()
+        self._extend(self._call_timing_sampler.on_load_bucket(owner_id, int(load_index), bucket))
         load = owner.orchestration.load[int(load_index)]
         whole_load_probe = TrafficProbe(traffic.TrafficParameters(load=load.name), _DEFAULT_EXPECTATION)
         whole_load_sample = sample_from_bucket(now_ms, bucket, whole_load_probe)
@@ -296,6 +300,12 @@ class SampleReporter:
                 ),
             )
 
+    def on_probe_request(self, key: str, period: RequestPeriod) -> None:
+        """Record when a check of a probe was in progress, on the boot clock."""
+        if key in self._probe_sources:
+            task_id, source = self._probe_sources[key]
+            self._extend(self._call_timing_sampler.on_probe_request(task_id, source.index, period))
+
     def samples(self) -> tuple[TaskSample, ...]:
         """Return all buffered samples. The same tuple is returned until a sample is added."""
         self._cached_samples = self._cached_samples or tuple(self._samples)
@@ -303,6 +313,10 @@ class SampleReporter:
 
     def _add(self, task_id: str, source: SampleSource, sample: ProbeSample) -> None:
         self._append(TaskSample(task_id, source, sample))
+
+    def _extend(self, samples: Iterable[TaskSample]) -> None:
+        for sample in samples:
+            self._append(sample)
 
     def _append(self, sample: TaskSample) -> None:
         self._samples.append(sample)
@@ -358,8 +372,8 @@ class SampleReporter:
                     loads[f"{task_id}/{index}"] = replace(
                         load, parameters=replace(load.parameters, requests_per_second=rate)
                     )
-        for sample in self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets):
-            self._append(sample)
+        self._extend(self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets))
+        self._extend(self._call_timing_sampler.update_tasks(self._tasks))
         self._set_baselines(*_baselines_by_key(self._tasks.values()))
         self._set_probes(probes)
         self._set_write_audits(write_audits)

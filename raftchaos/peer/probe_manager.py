@@ -163,6 +163,8 @@ class Monitoring:
         self._sample_reporter.on_probe_result(
             result.key, result.failure, result.took_ms, result.measured_value, result.response_shapes
         )
+        if result.period is not None:
+            self._sample_reporter.on_probe_request(result.key, result.period)
         self._hooks.on_result(result.key, result.failure)
         self.probe_multiplexer.on_result(result)
 

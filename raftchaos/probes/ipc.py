@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, Literal, TypeVar
 
 from raftchaos import limits
+from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.state.probe_failures import MeasurementFailure, ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
@@ -92,6 +93,8 @@ class ProbeResult(Record, frozen=True):
     """The number that the probe measured, if any."""
     response_shapes: ResponseBaseline | None = None
     """The shapes of the good responses, if this is an HTTP probe that has no baseline yet."""
+    period: RequestPeriod | None = None
+    """When the check was in progress, on the boot clock."""
 
     @property
     def outcome(self) -> CheckOutcome:

@@ -12,8 +12,10 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
+from typing import Final
 
 from raftchaos.clock import SystemClock
+from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditRequest
@@ -27,6 +29,9 @@ from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 
 log = logging.getLogger(__name__)
+
+_MAX_GAP_IN_PERIOD_MS: Final = 10
+"""Requests that are at most this far apart are reported as one period, so a second has about 100 periods at most."""
 
 
 class _RunningLoad:
@@ -57,10 +62,14 @@ class _RunningLoad:
         self._failure_count = 0
         self._last_failure: ProbeFailure | None = None
         self._latencies = LogHistogram()
+        self._request_periods: list[RequestPeriod] = []
         self._logged_reasons: set[ProbeFailure] = set()
         self.task = asyncio.create_task(self._generator.run(self.stop))
 
     def _record_result(self, result: RequestResult) -> None:
+        ended_at = SystemClock.boot()
+        seconds = max(0.0, time.monotonic() - result.scheduled_at)
+        self._request_periods.append(RequestPeriod.of_request(ended_at, seconds, failed=result.failure is not None))
         self._request_count += 1
         if result.failure is not None:
             self._failure_count += 1
@@ -77,11 +86,13 @@ class _RunningLoad:
             counts={"type": {LOAD: counts}, "endpoint": {endpoint: counts}},
             latencies={endpoint: self._latencies},
             waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
+            request_periods=merge_periods(self._request_periods, _MAX_GAP_IN_PERIOD_MS),
         )
         shapes = self.response_checker.take_new_shapes()
         unsent_reason = self._generator.take_unsent_reason()
         failure = self._last_failure if self._request_count else unsent_reason
         result = LoadResult(self.key, bucket.encode(), failure, shapes or None)
+        self._request_periods = []
         self._request_count = 0
         self._failure_count = 0
         self._last_failure = None

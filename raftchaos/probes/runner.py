@@ -8,12 +8,15 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import random
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from msgspec import convert
 
+from raftchaos.clock import SystemClock
+from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.probes import probe_type
 from raftchaos.model.state.probe_failures import (
     MeasurementFailure,
@@ -52,6 +55,11 @@ _MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
 """The maximum delay between the expiry of a timeout and the moment at which this process notices it.
 
 After a longer delay, the timeout is attributed to a lack of CPU time on this machine, not to the service.
+"""
+_JITTER_SHARE: Final = 0.1
+"""Each interval is shortened at random by up to this share.
+
+Checks would otherwise stay in step with periodic work of the service, whose calls would be mistaken for theirs.
 """
 
 
@@ -95,7 +103,8 @@ class ProbeRunner:
                 if isinstance(prober, HttpProber):
                     prober.response_checker.baseline = self._baselines.get(key)
                 self._on_result(await run_probe_once(key, probe, prober))
-                next_check_at = max(next_check_at + probe.interval_seconds, time.monotonic())
+                interval_seconds = probe.interval_seconds * random.uniform(1 - _JITTER_SHARE, 1)
+                next_check_at = max(next_check_at + interval_seconds, time.monotonic())
                 await asyncio.sleep(next_check_at - time.monotonic())
         finally:
             await prober.close()
@@ -148,8 +157,11 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     value = prober.measured_value
     if isinstance(failure, MeasurementFailure) or not math.isfinite(value or 0):
         value = None
+    ended_at = SystemClock.boot()
+    took_seconds = time.monotonic() - started_at
+    period = RequestPeriod.of_request(ended_at, took_seconds, failed=failure is not None)
     shapes = prober.response_checker.take_new_shapes() if isinstance(prober, HttpProber) else None
-    return ProbeResult(key, failure, 1000 * (time.monotonic() - started_at), value, shapes or None)
+    return ProbeResult(key, failure, 1000 * took_seconds, value, shapes or None, period)
 
 
 def _timeout_failure(probe: ResolvedProbe, prober: Prober, elapsed_seconds: float) -> ProbeFailure:

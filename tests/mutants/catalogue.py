@@ -761,6 +761,12 @@ MUTANTS = (
     ),
     # ---- verdicts
     Mutant("an experiment without a hypothesis cannot pass", "core.evaluation.verdict:_verdict", "BEFORE", JUDGED),
+    Mutant(
+        "a fault on a dependency that no probe uses cannot pass",
+        "core.evaluation.verdict:pass_if_reached",
+        "DependencyNotUsed",
+        "verdicts",
+    ),
     Mutant("a service that does not recover fails", "core.evaluation.verdict:_verdict", "recovery_failure", JUDGED),
     Mutant(
         "one slow response is not a breach",

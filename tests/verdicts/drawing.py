@@ -155,6 +155,12 @@ def _draw_special_case(rng: Random, situation: Situation) -> Situation:
     plain = Situation(steps=(step,), leader=situation.leader)
     return pick(
         [
+            # A worker polls the dependency, which the pages may or may not need.
+            replace(
+                plain,
+                service=Service(needs_dependency=pick([False, True]), polls_per_second=pick([0.3, 1, 7, 100])),
+                probes=(Probe(pick([HTTP, LOAD])),),
+            ),
             # The service serves reads throughout, but refuses writes.
             replace(
                 plain,

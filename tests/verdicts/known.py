@@ -27,6 +27,7 @@ from tests.verdicts.situations import (
 
 DOWN_UNDER_FAULT = Service(under=DOWN)
 HALF_FAILING = Service(under=ERRORS, share=0.5)
+ONLY_POLLING = Service(needs_dependency=False, polls_per_second=3)
 HARMLESS = Step(("latency",), 40, ms=5)
 KILL = Step(("process_kill",))
 REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
@@ -41,6 +42,15 @@ REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
     ),
     "a load that is checked only during the fault never works again": (
         Situation(Service(after=DOWN), probes=(Probe(LOAD, during=("before", "chaos")),)),
+        FAILED,
+    ),
+    "only a worker uses the dependency": (Situation(ONLY_POLLING), INCONCLUSIVE),
+    "only a worker uses the dependency, and the probing leader is killed": (
+        Situation(ONLY_POLLING, disruption=Disruption(node=PROBING_NODE, seconds=29.5)),
+        INCONCLUSIVE,
+    ),
+    "only a worker uses the dependency, and takes the service down": (
+        Situation(replace(ONLY_POLLING, under=DOWN)),
         FAILED,
     ),
     "every second answer is wrong": (Situation(HALF_FAILING, steps=(Step(seconds=60),)), FAILED),

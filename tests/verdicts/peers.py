@@ -11,6 +11,7 @@ from raftchaos.agent.sample_reporter import SampleReporter
 from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
 from raftchaos.core.fsm.commands import UpdateProxies
 from raftchaos.core.ports.analyst_report import AnalystReport
+from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
 from raftchaos.core.stats.health import HealthReading
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
@@ -139,6 +140,7 @@ class Peer:
                     status = 200 * (outcome == "ok")
                     responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
                 self._reporter.on_probe_result(key, FAILURE_BY_OUTCOME[outcome], response.end - response.begin)
+                self._reporter.on_probe_request(key, _period_of(response))
         self._now = now
         for name, stream, ended in self._loads.values():
             new = stream.advance(now)
@@ -163,12 +165,18 @@ class Peer:
         for key, (name, stream, ended) in list(self._loads.items()):
             load_totals = request_totals(ended, stream, self._now)
             endpoint = endpoint_of_load(name)
+            periods = merge_periods(map(_period_of, ended))
             ended.clear()
             counts = {"type": {OF_LOAD: load_totals[:2]}, "endpoint": {endpoint: load_totals[:2]}}
             load_bucket = TrafficBucket(
                 bucket.at, counts=counts, latencies={endpoint: load_totals.latencies}, waiting=load_totals.waiting
             )
+            load_bucket.request_periods = periods
             self._reporter.on_load_bucket(key, load_bucket.encode())
+
+
+def _period_of(response: Response) -> RequestPeriod:
+    return RequestPeriod(response.begin, response.end, failed=int(response.status != 200))
 
 
 def request_totals(ended: list[Response], stream: RequestStream, now: int) -> RequestTotals:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from heapq import heappop, heappush
+from math import ceil
 from random import Random
 from typing import NamedTuple
 
@@ -58,6 +59,10 @@ class Service:
     """The service tolerates any fault on fewer nodes than this."""
     breaker: float = 0
     """The duration of a fault after which the service stops calling its dependency, or 0 for never."""
+    needs_dependency: bool = True
+    """Whether its pages call the dependency."""
+    polls_per_second: float = 0
+    """The rate at which a background worker calls the dependency."""
     read_only: float = 0
     """If nonzero, the service refuses writes under a harmful fault, and for this long afterwards."""
 
@@ -74,6 +79,21 @@ class ServiceState:
         self._age_seconds = 0.0
         self.calls = 0
         """The number of calls to the dependency in the current tick."""
+        self.call_times: list[int] = []
+        """The times at which the service called its dependency, until a proxy takes them."""
+
+    def call_dependency(self, at: int) -> None:
+        """Call the dependency, unless the service has crashed."""
+        if self.state != CRASHED:
+            self.calls += 1
+            if not self.breaker_opened:
+                self.call_times.append(at)
+
+    def poll(self, now: int) -> None:
+        """Make the background calls of the tick that ends at `now`."""
+        rate = self.service.polls_per_second / 1000
+        for number in range(ceil((now - TICK_MS) * rate), ceil(now * rate)):
+            self.call_dependency(int(number / rate))
 
     def advance(self, hurts: bool) -> str:
         """Advance by one tick, in which a fault may hurt the service, and return the new state."""
@@ -197,7 +217,8 @@ class RequestStream:
         while self._due and self._due[0].begin < now:
             request = heappop(self._due)
             caller = self._callers[request.caller]
-            self._service_state.calls += self._service_state.state != CRASHED
+            if self._service_state.service.needs_dependency:
+                self._service_state.call_dependency(request.begin + 1)
             if not caller.waits and request.retries == caller.retries:
                 heappush(self._due, request._replace(begin=request.begin + caller.every))
             self._complete_or_keep(request, self._respond(request, now), now, ended)

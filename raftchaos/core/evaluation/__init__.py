@@ -24,6 +24,8 @@ The main modules, in the order in which data flows:
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
 - `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough, and `exposure` to
   summarize them.
+- `reach`: whether the faults on dependencies reached the judged requests. It uses `call_attribution` to tell the calls
+  of those requests from background traffic.
 
 `assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
 strength at which a fault breaks a service. `paired_test` confirms that a set of faults found by the automatic search

@@ -37,6 +37,7 @@ from raftchaos.core.evaluation.assertions import AssertionEvaluator
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
 from raftchaos.core.evaluation.probe_series import ProbeSeries, series_for
+from raftchaos.core.evaluation.reach import ReachEvaluator, ReachResult
 from raftchaos.core.evaluation.recovery import (
     CONFIRMATION_SECONDS,
     Recovery,
@@ -164,6 +165,13 @@ class Evaluator:
         """Return the evaluation that is stored with the task."""
         return Evaluation()
 
+    def evaluate_reach(self, task: Task) -> ReachResult:
+        """Return which dependencies the task's requests use, and whether its faults reached those requests.
+
+        This takes much longer than the other methods, so call it only when all runs have ended.
+        """
+        return ReachResult()
+
 
 def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
     """Return the phase of a task, and the time from which samples are used to assess the service's current health.
@@ -200,6 +208,7 @@ class _TaskMonitor:
         ]
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.baselines = BaselineCollector(orchestration)
+        self.reach = ReachEvaluator(orchestration)
         self.phase_and_start = current_phase(task, ())
         self.first_fault_ms = MAX_INT64
         self.one_shot_window = window_since_one_shot(task, ())
@@ -208,8 +217,10 @@ class _TaskMonitor:
         """The last time at which the service was healthy while no fault was active."""
 
     def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
-        """Pass a sample to the assertions, and to the matching probe series if there is one."""
+        """Pass a sample to the parts of the evaluation that use it."""
         self.assertions.on_sample(node, task_sample)
+        if (timings := task_sample.sample.call_timings) is not None:
+            self.reach.on_timings(node, timings, now_ms - task_sample.sample.at_ms)
         if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
             self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
 
@@ -545,6 +556,9 @@ class SteadyStateEvaluator(Evaluator):
             probes=summaries,
             assertions=_keep_decided(task.evaluation.assertions, assertions),
         )
+
+    def evaluate_reach(self, task: Task) -> ReachResult:
+        return self._monitor_for(task).reach.evaluate(task, self._state.runs_of(task.id), self._state.nodes)
 
     def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
         """Return the current summary of each probe of a task."""

@@ -6,6 +6,7 @@ A *probe* is a repeated check of a service, and a *task* is an accepted experime
 
 from __future__ import annotations
 
+from raftchaos.core.stats.call_log import CallLog, RequestPeriod
 from raftchaos.core.stats.traffic_bucket import HUNG_AFTER_SECONDS, NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.state.probe_failures import ProbeFailure
@@ -48,7 +49,19 @@ class ClientTrafficSource(Record, frozen=True, array_like=True, tag="clients"):
     """
 
 
-SampleSource = ProbeSource | AssertionSource | LoadSource | ClientTrafficSource
+class CallTimingSource(Record, frozen=True, array_like=True, tag="calls"):
+    """The source of samples that hold nothing but `CallTimings`, and the time at which the node created them."""
+
+
+SampleSource = ProbeSource | AssertionSource | LoadSource | ClientTrafficSource | CallTimingSource
+
+
+class CallTimings(Record, frozen=True, array_like=True):
+    """When calls went through a node's proxies, and when the requests that the node sent were in progress."""
+
+    call_log: CallLog | None
+    requests: dict[Count, list[RequestPeriod]]
+    """The requests of each probe and load. The probes have their indexes as keys, and the loads follow them."""
 
 
 class ProbeSample(Record, frozen=True, array_like=True):
@@ -79,6 +92,8 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """For a write audit (the check that confirmed writes can still be read), the audit's current status."""
     response_shapes: ResponseBaseline | None = None
     """The shapes of the good HTTP responses, if the node had no baseline yet with which to compare them."""
+    call_timings: CallTimings | None = None
+    """For a `CallTimingSource`, the timing data."""
     statuses: StatusCounts = NO_STATUS_COUNTS
     """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
 

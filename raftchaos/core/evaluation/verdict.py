@@ -21,6 +21,7 @@ from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     ContinuedWithoutNodes,
+    DependencyNotUsed,
     FaultFellShort,
     FaultNotReverted,
     FaultTouchedNothing,
@@ -142,7 +143,14 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
     else:
         explanation = Explanation.of(None, evaluation.fault_summary, errors_outside_faults(evaluation.probes))
-    return Verdict.PASSED, explanation.extended(_tolerated_losses(progress))
+    return pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
+
+
+def pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
+    """Return *passed* with this explanation, unless a fault was on a dependency that no judged request uses."""
+    if isinstance(evaluation.reach, DependencyNotUsed):
+        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evaluation.reach)
+    return Verdict.PASSED, explanation.extended(evaluation.reach)
 
 
 def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Explanation]:
@@ -154,7 +162,7 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.kind is AssertionKind.LEDGER:
-            return Verdict.PASSED, Explanation.of(None, result.reason)
+            return pass_if_reached(evaluation, Explanation.of(None, result.reason))
     return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.client_summary)
 
 

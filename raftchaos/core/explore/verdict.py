@@ -22,7 +22,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.core.evaluation.verdict import Conclusion, aborted_for_steady_state, conclude, first_assertion
+from raftchaos.core.evaluation.verdict import (
+    Conclusion,
+    aborted_for_steady_state,
+    conclude,
+    first_assertion,
+    pass_if_reached,
+)
 from raftchaos.core.explore import sequential
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
@@ -253,9 +259,8 @@ def _verdict_of_sequential_search(
     if undecided_reason := first_assertion(evaluation, held=None):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason, no_weak_spot)
     unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
-    return Verdict.PASSED, Explanation.of(
-        None, _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets), _cost(findings)
-    )
+    held_sets = _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets)
+    return pass_if_reached(evaluation, Explanation.of(None, held_sets, _cost(findings)))
 
 
 def _gap_in_sets(

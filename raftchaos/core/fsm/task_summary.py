@@ -318,7 +318,7 @@ def _drop_runs(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_dependency_calls(task: FinishedTask) -> FinishedTask:
-    return replace(task, evaluation=replace(task.evaluation, dependency_calls=()))
+    return replace(task, evaluation=replace(task.evaluation, dependency_calls=(), reach=None))
 
 
 def _drop_probes(task: FinishedTask) -> FinishedTask:

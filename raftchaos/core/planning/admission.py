@@ -55,6 +55,10 @@ _OVERHEAD_BYTES = 512
 _HOOK_RESULT_BYTES = MAX_FAILURE_BYTES + 16
 _PROBE_RESULT_BYTES = 96
 """The size of a health probe's results, without the probe's name."""
+_DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH + 36
+"""The size of the calls of one probe or load to one dependency."""
+_REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
+"""The size of the reason about a fault's reach, which holds at most six names."""
 _EXPLORATION_BYTES = (
     limits.MAX_FINDINGS_BYTES
     + limits.MAX_RUN_REASON_BYTES
@@ -191,6 +195,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         for assertion in orchestration.assertions
     )
     evaluation_bytes += max_baseline_bytes(orchestration)
+    evaluation_bytes += _max_dependency_calls_bytes(task, nodes)
     if is_exploration:
         evaluation_bytes += _EXPLORATION_BYTES
     return (
@@ -203,6 +208,15 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
         + iteration_bytes * task.iterations
         + proxy_bytes
     )
+
+
+def _max_dependency_calls_bytes(task: Task, nodes: dict[str, Node]) -> int:
+    """Return the worst-case size of the calls of each probe and load to each proxy, and of the reason about them."""
+    orchestration = task.orchestration
+    source_count = len(orchestration.steady_state) + len(orchestration.load)
+    proxy_count = len({proxy for node in nodes.values() for proxy in node.proxies})
+    pair_count = min(source_count * proxy_count, limits.MAX_DEPENDENCY_CALLS)
+    return pair_count * _DEPENDENCY_CALLS_BYTES + _REACH_BYTES if pair_count else 0
 
 
 def max_run_bytes(task: Task, step: int) -> int:

@@ -17,6 +17,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from raftchaos import limits
 from raftchaos.core.evaluation import bisection
 from raftchaos.core.evaluation.evaluator import Evaluator
@@ -42,10 +44,12 @@ from raftchaos.core.planning.conditions import evaluate_condition
 from raftchaos.model.reasons.execution import ConditionNotEvaluated
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.schema.errors import ExpressionError
+from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedStep
 from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
+from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import MAX_INT64
 
 
@@ -326,7 +330,7 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
         return []
     if task.status is TaskStatus.RECOVERING:
         recovery_is_decided = round_.evaluator.assess_health(task).is_decided
-        return [FinishTask(term, task.id, round_.evaluator.evaluate(task))] if recovery_is_decided else []
+        return [FinishTask(term, task.id, _full_evaluation(round_, task))] if recovery_is_decided else []
     needs_evaluation = (
         task.may_have_injected and not task.recovering_since_ms and task.final_status in (None, TaskStatus.ABORTED)
     )
@@ -340,8 +344,14 @@ def plan_finish(round_: PlanningRound, progress: Progress) -> list[Command]:
         assertion.kind in (AssertionKind.ANOMALIES, AssertionKind.LEDGER) for assertion in orchestration.assertions
     )
     if may_watch_recovery and (has_recovery_probes or has_late_assertions):
-        return [WatchRecovery(term, task.id, round_.evaluator.evaluate(task))]
-    return [FinishTask(term, task.id, round_.evaluator.evaluate(task))]
+        return [WatchRecovery(term, task.id, _full_evaluation(round_, task))]
+    return [FinishTask(term, task.id, _full_evaluation(round_, task))]
+
+
+def _full_evaluation(round_: PlanningRound, task: Task) -> Evaluation:
+    """Return the evaluation of a task whose runs have all ended."""
+    dependency_calls, reach = round_.evaluator.evaluate_reach(task)
+    return replace(round_.evaluator.evaluate(task), dependency_calls=dependency_calls, reach=reach)
 
 
 def _waits_for_health(round_: PlanningRound, progress: Progress, step: int) -> bool:

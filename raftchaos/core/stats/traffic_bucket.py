@@ -18,6 +18,7 @@ import msgspec
 from msgspec import Meta, Raw, Struct, field
 
 from raftchaos import limits
+from raftchaos.core.stats.call_log import CallLog, RequestPeriod
 from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
 from raftchaos.core.stats.operations import Operation, Operations
 from raftchaos.errors import UsageError
@@ -191,6 +192,10 @@ class TrafficBucket(Struct):
     """The number of client connections that stayed open throughout the bucket, mostly those of connection pools."""
     operations: Operations = field(default_factory=list)
     """Statistics of database and broker commands, by proxy and name. `counts` also includes them, as requests."""
+    call_log: CallLog | None = None
+    """When calls went through the proxies, on the boot clock. Only the buckets of the data plane have this."""
+    request_periods: list[RequestPeriod] = field(default_factory=list)
+    """In a load's bucket, when the requests that have ended were in progress, on the boot clock."""
     statuses: Annotated[dict[_Name, StatusCounts], _ENDPOINT_LIMIT] = field(default_factory=dict)
     """The redirects and client errors of each endpoint that had any, and of `ALL_ENDPOINTS`."""
 
@@ -266,6 +271,18 @@ class BucketArrivals(Struct):
     at: int
     arrivals: Arrivals = field(default_factory=dict)
     open_connections: _Count = 0
+
+    @classmethod
+    def decode(cls, data: bytes) -> Self:
+        """Decode these fields from an encoded bucket. Raises UsageError if it is invalid."""
+        return _decode(data, cls)
+
+
+class BucketTimings(Struct):
+    """The fields of a bucket that say when calls and requests took place."""
+
+    call_log: CallLog | None = None
+    request_periods: list[RequestPeriod] = field(default_factory=list)
 
     @classmethod
     def decode(cls, data: bytes) -> Self:

@@ -127,7 +127,25 @@ class FaultTouchedNothing(BaseReason, frozen=True):
     run_reason: str = ""
 
 
-MissingEvidence = NoNodeMatched | NoConditionHeld | StepIncomplete | StepCutShort | FaultFellShort | FaultTouchedNothing
+class DependencyNotUsed(BaseReason, frozen=True):
+    """None of the requests by which the service is judged calls the dependency that got a fault."""
+
+    fault: str
+    step: str
+    proxies: NameSample
+    requests: NameSample
+    """The requests, each as a method and path, or else as the quoted name of its probe or load."""
+
+
+MissingEvidence = (
+    NoNodeMatched
+    | NoConditionHeld
+    | StepIncomplete
+    | StepCutShort
+    | FaultFellShort
+    | FaultTouchedNothing
+    | DependencyNotUsed
+)
 """Any reason why an experiment did not test what it was meant to test."""
 
 
@@ -219,6 +237,25 @@ class ContinuedWithoutNodes(BaseReason, frozen=True):
     nodes: NameSample
 
 
+class DependencyUsedBySome(BaseReason, frozen=True):
+    """Only some of the requests by which the service is judged call the dependency that got a fault."""
+
+    proxies: NameSample
+    requests: NameSample
+    """The requests that do not call it."""
+
+
+class DependencyUseUnknown(BaseReason, frozen=True):
+    """It could not be measured whether any judged request calls the dependency that got a fault."""
+
+    proxies: NameSample
+    requests: NameSample
+
+
+Reach = DependencyNotUsed | DependencyUsedBySome | DependencyUseUnknown
+"""Any reason about requests that a fault missed, or may have missed."""
+
+
 class BreakingPoint(BaseReason, frozen=True):
     """The result of a step that searches for the strength at which a fault breaks the service."""
 
@@ -234,6 +271,6 @@ class BreakingPoint(BaseReason, frozen=True):
 
 
 ExecutionReason = (
-    ExecutionFailure | MissingEvidence | EarlyEnd | RolloutPosition | ContinuedWithoutNodes | BreakingPoint
+    ExecutionFailure | MissingEvidence | EarlyEnd | RolloutPosition | ContinuedWithoutNodes | BreakingPoint | Reach
 )
 """Any reason about the execution of a task."""

@@ -508,6 +508,10 @@ def _execution(reason: execution.ExecutionReason, plain: bool) -> str:
             return f"in stage {stage} of {stages} ({_count(nodes, 'node')})"
         case execution.ContinuedWithoutNodes():
             return f"the task continued without {_names(reason.nodes)} (continueOnFailure)"
+        case execution.DependencyUsedBySome(proxies, requests):
+            return _dependency_not_used(requests, proxies)
+        case execution.DependencyUseUnknown(proxies, requests):
+            return f"it could not be measured whether {_names(proxies)} is used by {_names(requests)}"
         case execution.BreakingPoint():
             return f"{reason.step}: {_breaking_point(reason)}"
         case _:
@@ -546,6 +550,8 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             return f"the step {_quoted(step)} was cut short: {_run_reason(run_reason, plain)}"
         case execution.FaultFellShort(fault, step, node, shortfall):
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}"
+        case execution.DependencyNotUsed(fault, step, proxies, requests):
+            return f"{_dependency_not_used(requests, proxies)}, so {fault} of the step {_quoted(step)} proved nothing"
         case execution.FaultTouchedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
             return f"{fault} of the step {_quoted(step)} touched nothing{cause}"
@@ -557,6 +563,11 @@ def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnre
     if isinstance(shortfall, execution.ConnectionsUnreadable):
         return describe_unreadable_connections(shortfall.counts)
     return f"reached {_percent(shortfall.share)} of the requested {_RESOURCES[shortfall.resource]}"
+
+
+def _dependency_not_used(requests: NameSample, proxies: NameSample) -> str:
+    verb = "does" if requests.total == 1 else "do"
+    return f"{_names(requests)} {verb} not use {_names(proxies)}"
 
 
 def _early_end(reason: execution.EarlyEnd) -> str:

@@ -14,6 +14,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
+from raftchaos.model.reasons.execution import Reach
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.dependency_calls import StoredDependencyCalls
 from raftchaos.model.state.probe_counts import CountsUnderFaults
@@ -102,3 +103,5 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """An event other than the step's faults that could explain the breach, or None if there is none."""
     dependency_calls: Annotated[tuple[StoredDependencyCalls, ...], Meta(max_length=limits.MAX_DEPENDENCY_CALLS)] = ()
     """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
+    reach: Reach | None = None
+    """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""

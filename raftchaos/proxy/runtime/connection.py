@@ -49,6 +49,7 @@ from raftchaos.proxy.runtime.endpoints import (
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch, FastPath
 from raftchaos.proxy.runtime.splice import ConnectionSplicer, SplicePoller
 from raftchaos.proxy.runtime.timers import ScheduledTimer, TimerHeap
+from raftchaos.proxy.stats.calls import CallDetector
 from raftchaos.proxy.stats.counters import ProxyCounters
 from raftchaos.proxy.tls.pinning import TlsClientKey
 
@@ -99,6 +100,7 @@ class ProxyConnection:
     """A connection through a proxy: the client's socket, the service's socket and the engine between them."""
 
     __slots__ = (
+        "_calls",
         "_connect_task",
         "_early_data",
         "_endpoints",
@@ -121,8 +123,9 @@ class ProxyConnection:
         self._stats = owner.stats
         self.engine = engine
         self._fast_path = fast_path = FastPath(self, engine, owner.stats, owner.exchange_batch)
-        client = SocketEndpoint(self, UPSTREAM, fast_path.try_request, owner.now)
-        service = SocketEndpoint(self, DOWNSTREAM, fast_path.try_response, owner.now)
+        self._calls = CallDetector(owner.stats.calls)
+        client = SocketEndpoint(self, UPSTREAM, fast_path.try_request, self._calls.on_client_activity, owner.now)
+        service = SocketEndpoint(self, DOWNSTREAM, fast_path.try_response, self._calls.on_server_data, owner.now)
         client.opposite = service
         service.opposite = client
         self._endpoints = client, service  # The index is the direction that is read from the endpoint.
@@ -163,6 +166,7 @@ class ProxyConnection:
             )
             if transport is not None and self._owner.tls is not None:
                 self._silent_tls_client = transport.get_extra_info("ssl_object")
+            self._calls.on_client_activity(self._owner.now())
             self.execute(self._owner.on_connection_opened(self))
         elif self.engine.is_ended:
             self.abort()

@@ -37,6 +37,7 @@ from raftchaos.proxy.runtime.proxy import ProxyServer
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import TimerHeap
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.calls import take_call_log
 from raftchaos.proxy.stats.effects import Effects
 from raftchaos.proxy.tls.sni import PassthroughRelay
 
@@ -66,6 +67,7 @@ class DataPlane:
         self.has_faults = asyncio.Event()
         """An event that is set when a fault is injected, and cleared when a lease check finds no active fault."""
         self._second = int(clock.wall())
+        self._call_log_start_ms = int(1000 * clock.boot())
         self._bucket_timer = asyncio.get_running_loop().call_later(1.0, self._close_bucket)
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
@@ -199,6 +201,9 @@ class DataPlane:
             arrivals = {name: proxy.take_arrivals() for name, proxy in self.proxies.items()}
             bucket.arrivals = {name: counts for name, counts in arrivals.items() if counts is not None}
             bucket.open_connections = sum(proxy.long_lived_connections for proxy in self.proxies.values())
+            call_counters = {name: proxy.stats.calls for name, proxy in self.proxies.items()}
+            bucket.call_log = take_call_log(call_counters, self._call_log_start_ms, int(1000 * now))
+            self._call_log_start_ms = bucket.call_log.end_ms
             self.buckets.append(bucket.encode())
         delay = 1.0 - self.clock.wall() % 1.0
         self._bucket_timer = asyncio.get_running_loop().call_later(delay, self._close_bucket)

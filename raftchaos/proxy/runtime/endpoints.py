@@ -67,6 +67,7 @@ class SocketEndpoint(asyncio.Protocol):
         "_direction",
         "_handler",
         "_now",
+        "_on_read",
         "_try_fast_path",
         "opposite",
         "pause_reasons",
@@ -79,6 +80,7 @@ class SocketEndpoint(asyncio.Protocol):
         handler: EndpointHandler,
         direction: int,
         try_fast_path: Callable[[bytes, float], bool],
+        on_read: Callable[[float], None],
         now: Callable[[], float],
     ) -> None:
         """Create the endpoint of a socket.
@@ -87,11 +89,13 @@ class SocketEndpoint(asyncio.Protocol):
             handler: The receiver of the socket's events.
             direction: The direction of the data that is read from the socket.
             try_fast_path: Takes data and its arrival time, and returns whether the data may be forwarded at once.
+            on_read: Takes the arrival time of any data, whichever route the data takes.
             now: Returns the current time.
         """
         self._handler = handler
         self._direction = direction
         self._try_fast_path = try_fast_path
+        self._on_read = on_read
         self._now = now
         self.opposite = self
         """The other endpoint of the connection. The connection sets it after creating both."""
@@ -128,6 +132,7 @@ class SocketEndpoint(asyncio.Protocol):
             write(data)
         else:
             self._handler.on_data(self._direction, data, now)
+        self._on_read(now)  # This comes last, so that it does not delay the data.
 
     def eof_received(self) -> bool:
         self._handler.on_eof(self._direction)

@@ -10,6 +10,7 @@ fault records what it has done.
 - `counters` holds the totals of one proxy, and the outcomes of its requests in the current second.
 - `aggregator` builds the traffic buckets and keeps the totals of the process.
 - `command_timer` measures the latency of the operations on one connection.
+- `calls` records when clients call the servers behind the proxies.
 - `effects` defines effects and adds them up.
 
 The main process imports `effects` and should not load the rest of the proxy code with it. This `__init__` therefore

@@ -27,6 +27,7 @@ from raftchaos.core.stats.traffic_bucket import OTHER, REQUEST
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.protocols.http1.parser import RequestHead
+from raftchaos.proxy.stats.calls import CallCounter
 
 STATUS_STRIDE: Final = 2048
 """The factor that packs a status and a latency bucket into one key: `status * STATUS_STRIDE + bucket`.
@@ -222,6 +223,7 @@ class ProxyCounters:
         "active",
         "bytes_down",
         "bytes_up",
+        "calls",
         "certificate_rejections",
         "connections",
         "current_second",
@@ -236,6 +238,7 @@ class ProxyCounters:
     def __init__(self, counts: SecondCounters | None = None) -> None:
         self.current_second = counts or SecondCounters()
         """The outcomes of the requests that ended in the current second."""
+        self.calls = CallCounter()
         self.connections = 0
         self.active = 0
         """The number of open connections."""

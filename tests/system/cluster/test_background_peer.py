@@ -107,7 +107,8 @@ def test_a_service_that_bypasses_its_proxy_is_reported_before_the_first_fault(la
                 assert warning in laptop.type(f"{RUN} --dry-run 2>&1")
                 output = laptop.type(f"{RUN} --wait 2>&1; true")
                 assert (warning in output.partition("slow: shop")[0]) is missing, output
-                assert (f"{warning} {proxy['upstream']}, then run it again: `{RUN} --wait" in output) is missing, output
+                hint = f"{warning} {proxy['upstream']}, and probe a page that needs it, then run it again: `{RUN}"
+                assert (hint in output) is missing, output
                 for when in ("before", "during"):
                     assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", output), output
         with running_server(

@@ -287,6 +287,15 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "on n1",
     ),
     (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
+    (
+        execution.DependencyNotUsed("latency", "one", DB, NameSample(("GET /",), 1)),
+        "GET / does not use db, so latency of the step 'one' proved nothing",
+    ),
+    (execution.DependencyUsedBySome(DB, NameSample(("GET /", "'cart'"), 2)), "GET /, 'cart' do not use db"),
+    (
+        execution.DependencyUseUnknown(DB, NameSample(("GET /",), 1)),
+        "it could not be measured whether db is used by GET /",
+    ),
     (execution.DeadlinePassed(60), "the task did not end within 60 s"),
     (
         execution.HealthNeverEstablished(NO_ANSWER),

@@ -8,15 +8,19 @@ import signal
 import pytest
 
 from raftchaos import limits
+from raftchaos.clock import SystemClock
+from raftchaos.core.stats.call_log import MAX_SLOTS
 from raftchaos.core.stats.histogram import RELATIVE_ERROR
-from raftchaos.core.stats.traffic_bucket import TrafficBucket
+from raftchaos.core.stats.traffic_bucket import BucketTimings, TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http1.parser import parse_request
+from raftchaos.proxy.runtime.fast_path import MAX_FAST_PATH_BYTES
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
+from raftchaos.proxy.stats.calls import CallCounter, CallDetector, take_call_log
 from raftchaos.proxy.stats.counters import endpoint_of
 from tests.support.proxy.engine_driver import EngineDriver, fault
-from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer
+from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer, read_response
 from tests.support.waiting import until
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -354,3 +358,46 @@ def test_a_connection_is_in_no_group_after_its_fault_ends() -> None:
     driver.client(http_request("/a"))
     driver.service(OK)
     assert close_bucket(driver).groups == {}
+
+
+async def test_the_buckets_say_when_each_call_began(world: ProxyProcessDriver) -> None:
+    """Three requests on one connection are three calls, whether they take a fast path or not."""
+    reader, writer = await world.connect()
+    call_times_ms: list[int] = []
+    periods_ms = []
+
+    def has_calls(count: int) -> bool:
+        for log in (BucketTimings.decode(data).call_log for data in world.process.take_buckets()):
+            assert log is not None
+            for slot in log.slots_by_proxy.get("web") or ():
+                call_times_ms.extend([log.start_ms + slot.offset_ms] * slot.calls)
+        return len(call_times_ms) >= count
+
+    await until(lambda: has_calls(1))  # Opening the connection is a call too.
+    for target in ("/", "/" + "x" * MAX_FAST_PATH_BYTES, "/"):
+        sent_ms = int(1000 * SystemClock.boot())
+        writer.write(http_request(target))
+        await read_response(reader)
+        periods_ms.append(range(sent_ms, int(1000 * SystemClock.boot()) + 1))
+    await close_writer(writer)
+    await until(lambda: has_calls(4))
+    assert all(at_ms in period for at_ms, period in zip(call_times_ms[1:], periods_ms, strict=True))
+
+
+def test_calls_that_do_not_wait_for_each_other_overlap() -> None:
+    counter = CallCounter()
+    first = CallDetector(counter)
+    second = CallDetector(counter)
+    first.on_client_activity(1.0)
+    first.on_client_activity(1.001)  # This continues the same call.
+    first.on_server_data(1.125)
+    first.on_client_activity(1.25)
+    second.on_client_activity(1.25)
+    assert take_call_log({"db": counter}, 1000, 2000).slots_by_proxy == {"db": [(0, 1, 0), (250, 2, 1)]}
+
+
+def test_calls_that_do_not_fit_into_a_bucket_are_marked_as_missing() -> None:
+    counters = {name: CallCounter() for name in ("busy", "quiet")}
+    counters["busy"].calls.update(dict.fromkeys(range(MAX_SLOTS), 1))
+    counters["quiet"].calls[5] = 1
+    assert take_call_log(counters, 0, 2000).slots_by_proxy == {"busy": None, "quiet": [(5, 1, 0)]}

@@ -137,9 +137,7 @@
 - name: the leader is restarted meanwhile, payments are a little slow
   nodes: 3
   servers: [payments]
-  run:
-    - shop 8080
-    - while :; do curl -s 127.0.0.1:28000; sleep 0.3; done
+  run: [shop 8080 --needs http://127.0.0.1:28000/]
   experiment:
     targetNodes: {names: [node-2]}
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]
@@ -178,9 +176,7 @@
 - name: the leader is restarted after the fault, payments were a little slow
   nodes: 3
   servers: [payments]
-  run:
-    - shop 8080
-    - while :; do curl -s 127.0.0.1:28000; sleep 0.3; done
+  run: [shop 8080 --needs http://127.0.0.1:28000/]
   experiment:
     targetNodes: {names: [node-2]}
     steadyState: [{name: shop, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]

@@ -141,6 +141,7 @@
   experiment:
     steadyState: [{name: page, type: http, parameters: {url: "http://127.0.0.1:8080/"}, timeoutSeconds: 3}]
     steps: [{name: shop down, scenario: connection_refused, durationSeconds: 12, parameters: {proxy: shop}}]
+  customers: null # They would refresh the cache, so that no request of the probe might ever reach the shop.
   wrong: 0
   right: [passed]
 

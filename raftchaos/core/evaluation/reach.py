@@ -1,0 +1,406 @@
+"""Decide whether the faults on proxies reached the traffic by which the service is judged.
+
+A fault on a dependency proves nothing about requests that never call that dependency, even if it affects other
+traffic, such as a worker that polls a queue. This module collects the timing data that the nodes send for a *task* (an
+accepted experiment), has `call_attribution` measure the calls per request, and compares the result with the faults.
+
+A *source* is a probe or load that sends requests to the service. It is *judged* unless it is a probe that applies only
+before the faults. Some checks see more than their own requests, for example a Prometheus query or the traffic of
+a proxy. Any call may matter to those, so a task that has one is never held to have missed its traffic.
+
+The result can only keep a task from passing. A breach remains a breach, because a background worker can take the whole
+service down.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from statistics import median
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from raftchaos import limits
+from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, is_used_jointly
+from raftchaos.core.evaluation.samples import CallTimings
+from raftchaos.core.fsm.results import clip
+from raftchaos.core.stats.active_intervals import Interval, merge_intervals
+from raftchaos.core.stats.call_log import CallLog, RequestPeriod
+from raftchaos.model.faults.proxy import EXPLORE, PROXY_FAULTS
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import DependencyNotUsed, DependencyUsedBySome, DependencyUseUnknown, Reach
+from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
+from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedFault, ResolvedOrchestration, ResolvedStep
+from raftchaos.model.state.runs import Run, Survival
+from raftchaos.model.state.tasks import Task
+from raftchaos.records.record import MAX_INT64
+
+_REQUEST_PROBE_TYPES: Final = ("http", "tcp")
+"""The types of the probes that judge a service by nothing but the requests that they send to it."""
+
+_ROUNDING_MARGIN_MS: Final = 1
+"""The uncertainty of times that were taken on the same node."""
+_CLOCK_MARGIN_MS: Final = 5
+"""The uncertainty of times from different nodes, in addition to the measured difference between their clocks."""
+_MAX_ANALYZED_PROXIES: Final = 12
+"""This limits the time for which the analysis occupies the leader."""
+_MIN_BASELINE_REQUESTS: Final = 3
+"""With fewer requests before the first fault, the calls are measured after the last fault instead."""
+_MIN_VISIBLE_DELAY_MS: Final = 100
+"""The shortest injected delay that stands out from the usual variation of response times."""
+_MIN_TIMEOUT_MS: Final = 25
+"""The shortest time for which a service is assumed to wait for a dependency."""
+
+_CallsBySourceAndProxy = Mapping[tuple[int, str], StoredDependencyCalls]
+
+
+class ReachResult(NamedTuple):
+    """The fields of a task's `Evaluation` that this module determines."""
+
+    dependency_calls: tuple[StoredDependencyCalls, ...] = ()
+    reach: Reach | None = None
+
+
+class _SourceInfo(NamedTuple):
+    """The definition of a source."""
+
+    name: str
+    is_load: bool
+    request: str
+    """What users call the source's requests, such as `GET /orders`."""
+    interval_ms: float
+    is_judged: bool
+    has_write_audit: bool = False
+
+
+def timed_sources(orchestration: ResolvedOrchestration) -> frozenset[int]:
+    """Return the numbers of the sources whose requests the nodes must time. Without a proxy fault, there are none."""
+    return frozenset(_sources_of(orchestration)) if any(map(_proxy_faults, orchestration.steps)) else frozenset()
+
+
+def _proxy_faults(step: ResolvedStep) -> list[ResolvedFault]:
+    """Return a step's faults on the nodes' proxies. Faults on pods are left out: their proxies have no baseline."""
+    return [fault for fault in step.faults if fault.type in PROXY_FAULTS and fault.type != EXPLORE and not step.pods]
+
+
+def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:
+    """Return the sources of an experiment, numbered as in `CallTimings.requests`."""
+    sources = {}
+    for index, probe in enumerate(orchestration.steady_state):
+        parameters = probe.parameters
+        is_judged = probe.during != (ProbePhase.BEFORE,)
+        if probe.type in _REQUEST_PROBE_TYPES:
+            url = None if parameters.get("sequence") else parameters.get("url")
+            request = _request_name(probe.name, url, parameters.get("method", "GET"))
+            sources[index] = _SourceInfo(
+                probe.name,
+                is_load=False,
+                request=request,
+                interval_ms=1000 * probe.interval_seconds,
+                is_judged=is_judged,
+            )
+    for index, load in enumerate(orchestration.load, start=len(orchestration.steady_state)):
+        has_audit = load.parameters.ledger is not None
+        url = None if load.parameters.sequence else load.parameters.url
+        request = _request_name(load.name, url, load.parameters.method)
+        interval_ms = 1000 / load.parameters.requests_per_second
+        sources[index] = _SourceInfo(
+            load.name, is_load=True, request=request, interval_ms=interval_ms, is_judged=True, has_write_audit=has_audit
+        )
+    return sources
+
+
+def _request_name(source_name: str, url: object, method: str) -> str:
+    """Return the method and path of an HTTP request, or else the source's name. A query may hold secrets."""
+    if not (isinstance(url, str) and url.startswith("http")):
+        return f"'{source_name}'"
+    return clip(f"{method} {urlsplit(url).path or '/'}", limits.MAX_NAME_LENGTH)
+
+
+def _judges_other_traffic(orchestration: ResolvedOrchestration) -> bool:
+    """Return whether the verdict also depends on a check that sees more than the requests of a source."""
+    for probe in orchestration.steady_state:
+        # A `health` probe is a safeguard for the node, and says nothing about the service.
+        is_about_sources = probe.type in (*_REQUEST_PROBE_TYPES, "health") or probe.parameters.get("load")
+        if probe.during != (ProbePhase.BEFORE,) and not is_about_sources:
+            return True
+    return any(assertion.kind is AssertionKind.ANOMALIES for assertion in orchestration.assertions)
+
+
+class ReachEvaluator:
+    """The timing data of one task, and its evaluation."""
+
+    def __init__(self, orchestration: ResolvedOrchestration) -> None:
+        self._sources = _sources_of(orchestration)
+        self._periods: dict[int, list[RequestPeriod]] = {}
+        self._sending_nodes: set[str] = set()
+        self._logs_by_node: dict[str, list[CallLog]] = {}
+        self._clock_lag_ms: dict[str, int] = {}
+        """For each node, the shortest apparent travel time of a sample, which includes the lag of the node's clock."""
+
+    def on_timings(self, node: str, timings: CallTimings, travel_ms: int) -> None:
+        """Record a sample. `travel_ms` is its arrival time on the leader's clock minus its time on the node's clock."""
+        self._clock_lag_ms[node] = min(travel_ms, self._clock_lag_ms.get(node, travel_ms))
+        if timings.call_log is not None:
+            self._logs_by_node.setdefault(node, []).append(timings.call_log)
+        for index, periods in timings.requests.items():
+            if index in self._sources and periods:
+                self._periods.setdefault(index, []).extend(periods)
+                self._sending_nodes.add(node)
+
+    def evaluate(self, task: Task, runs: Sequence[Run], nodes: Mapping[str, Node]) -> ReachResult:
+        """Measure the calls of each source, and compare them with the faults of the runs, which must have ended.
+
+        An earlier result in `task.evaluation` is kept where the data no longer decides, as after the loss of a node.
+        """
+        stored = ReachResult(task.evaluation.dependency_calls, task.evaluation.reach)
+        if not (self._periods and self._logs_by_node) or (stored.dependency_calls and stored.reach is None):
+            return stored
+        active_runs = [run for run in runs if run.active_ms]
+        steps = task.orchestration.steps
+        faults = [
+            (index, fault, _proxies_of(fault, task, nodes))
+            for index in sorted({run.id.step for run in active_runs})
+            for fault in _proxy_faults(steps[index])
+        ]
+        faulted_proxies = [proxy for _, _, proxies in faults for proxy in proxies]
+        fault_free = self._fault_free_period(active_runs)
+        calls = self._measure(task, nodes, faulted_proxies, fault_free)
+        dependency_calls = tuple(calls.values())[: limits.MAX_DEPENDENCY_CALLS]
+        if _judges_other_traffic(task.orchestration):
+            return ReachResult(dependency_calls)
+
+        # A fault that broke the service has reached it, and an assertion about a proxy judges all of its traffic.
+        broken_steps = {run.id.step for run in runs if run.survival is Survival.BROKE}
+        reached_proxies = {proxy for index, _, proxies in faults if index in broken_steps for proxy in proxies}
+        reached_proxies |= {
+            assertion.subject
+            for assertion in task.orchestration.assertions
+            if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
+        }
+        reached_proxies |= {
+            proxy for proxy in set(faulted_proxies) if self._is_used_jointly(proxy, calls, task, nodes, fault_free)
+        }
+        findings = [
+            self._reach_of(steps[index], fault, proxies, calls, [run for run in active_runs if run.id.step == index])
+            for index, fault, proxies in faults
+            if proxies and reached_proxies.isdisjoint(proxies)
+        ]
+        worst_first = (DependencyNotUsed, DependencyUseUnknown, DependencyUsedBySome)
+        worst = next((finding for kind in worst_first for finding in findings if isinstance(finding, kind)), None)
+        return ReachResult(dependency_calls, worst)
+
+    # ---- Measuring
+
+    def _fault_free_period(self, active_runs: Sequence[Run]) -> Interval:
+        """Return the time before the first fault, or else that after the last one if too few requests are known."""
+        first_fault_ms = min((run.granted_ms or run.active_ms for run in active_runs), default=MAX_INT64)
+        baseline_requests = sum(
+            period.requests
+            for periods in self._periods.values()
+            for period in periods
+            if period.end_ms < first_fault_ms
+        )
+        if baseline_requests >= _MIN_BASELINE_REQUESTS or not active_runs:
+            return 0, first_fault_ms
+        return max(run.ended_ms for run in active_runs), MAX_INT64
+
+    def _measure(
+        self, task: Task, nodes: Mapping[str, Node], faulted_proxies: Sequence[str], fault_free: Interval
+    ) -> _CallsBySourceAndProxy:
+        """Return the calls by source and proxy, for the proxies with faults and then for the others that had calls."""
+        called_proxies = {proxy for logs in self._logs_by_node.values() for log in logs for proxy in log.slots_by_proxy}
+        named_proxies = {
+            name for step in task.orchestration.steps for fault in step.faults for name in fault.common.proxies
+        }
+        # A proxy without calls is of interest only if a fault names it. A cluster has many such proxies as spare ports.
+        proxies = [proxy for proxy in faulted_proxies if proxy in called_proxies or proxy in named_proxies]
+        proxies = list(dict.fromkeys([*proxies, *sorted(called_proxies)]))
+        max_proxies = min(_MAX_ANALYZED_PROXIES, max(1, limits.MAX_DEPENDENCY_CALLS // len(self._sources)))
+        sources = {index: self._source(index) for index in self._periods}
+        stored = {(calls.source, calls.is_load, calls.proxy): calls for calls in task.evaluation.dependency_calls}
+        measured = {}
+        for position, proxy in enumerate(proxies):
+            attributions: Mapping[int, Attribution] = {}
+            if position < max_proxies:
+                series = self._series_of(proxy, task, nodes)
+                attributions = attribute_calls(series, sources, fault_free, self._margin_ms(proxy))
+            elif proxy not in faulted_proxies:
+                continue
+            for index, source in self._sources.items():
+                current = _to_stored(source, proxy, attributions.get(index, Attribution()))
+                earlier = stored.get((source.name, source.is_load, proxy), current)
+                keeps_earlier = earlier.use is DependencyUse.USED or current.use is DependencyUse.UNKNOWN
+                measured[index, proxy] = earlier if keeps_earlier else current
+        return measured
+
+    def _is_used_jointly(
+        self, proxy: str, calls: _CallsBySourceAndProxy, task: Task, nodes: Mapping[str, Node], fault_free: Interval
+    ) -> bool:
+        """Return whether several judged sources use a proxy, although none of them could be shown to use it alone."""
+        uses = {index: calls[index, proxy].use for index in self._periods if (index, proxy) in calls}
+        undecided = [
+            self._source(index)
+            for index, use in uses.items()
+            if use is DependencyUse.UNKNOWN and self._sources[index].is_judged
+        ]
+        if len(undecided) <= 1 or DependencyUse.USED in uses.values():
+            return False
+        return is_used_jointly(self._series_of(proxy, task, nodes), undecided, fault_free, self._margin_ms(proxy))
+
+    def _source(self, index: int) -> Source:
+        return Source(self._periods[index], self._sources[index].interval_ms)
+
+    def _series_of(self, proxy: str, task: Task, nodes: Mapping[str, Node]) -> CallSeries:
+        """Return the calls through a proxy. They count as observed while every node with that proxy reported them."""
+        hosts = [
+            name
+            for name, node in nodes.items()
+            if proxy in node.proxies and (node.status is not NodeStatus.FAILED or name in task.targets)
+        ]
+        slots = [
+            (log.start_ms + slot.offset_ms, slot.calls, slot.overlapping)
+            for logs in self._logs_by_node.values()
+            for log in logs
+            for slot in log.slots_by_proxy.get(proxy) or ()
+        ]
+        reported_by_host = [
+            merge_intervals(
+                (log.start_ms, log.end_ms)
+                for log in self._logs_by_node.get(host, ())
+                if log.slots_by_proxy.get(proxy, ()) is not None
+            )
+            for host in hosts
+        ]
+        return CallSeries(slots, _common_time(reported_by_host))
+
+    def _margin_ms(self, proxy: str) -> int:
+        """Return how far the times of the requests and those of a proxy's calls may be off relative to each other.
+
+        A clock that lags cannot be told from a slow network, so the difference widens the margin and is not corrected.
+        """
+        involved_nodes = self._sending_nodes | {
+            node for node, logs in self._logs_by_node.items() if any(proxy in log.slots_by_proxy for log in logs)
+        }
+        if len(involved_nodes) == 1:
+            return _ROUNDING_MARGIN_MS
+        lags_ms = [self._clock_lag_ms[node] for node in involved_nodes]
+        return _CLOCK_MARGIN_MS + max(lags_ms) - min(lags_ms)
+
+    # ---- Comparing with the faults
+
+    def _reach_of(
+        self,
+        step: ResolvedStep,
+        fault: ResolvedFault,
+        proxies: Sequence[str],
+        calls: _CallsBySourceAndProxy,
+        runs: Sequence[Run],
+    ) -> Reach | None:
+        """Return what there is to say about a fault's reach, or None if it reached every judged source."""
+        requests_by_use: dict[DependencyUse, list[str]] = {use: [] for use in DependencyUse}
+        for index, source in self._sources.items():
+            measured = [calls[index, proxy] for proxy in proxies if (index, proxy) in calls]
+            if not (source.is_judged and measured):
+                continue
+            use = _combined_use(source, measured)
+            was_delayed = _was_delayed(fault, runs, self._periods.get(index, ()))
+            if was_delayed:
+                use = DependencyUse.USED
+            elif was_delayed is False and use is DependencyUse.UNKNOWN and not source.has_write_audit:
+                use = DependencyUse.UNUSED
+            requests_by_use[use].append(source.request)
+        dependencies = NameSample.from_names(fault.common.proxies or proxies)
+        unused = NameSample.from_names(requests_by_use[DependencyUse.UNUSED])
+        if requests_by_use[DependencyUse.USED]:
+            return DependencyUsedBySome(dependencies, unused) if unused.total else None
+        if requests_by_use[DependencyUse.UNKNOWN]:
+            return DependencyUseUnknown(dependencies, NameSample.from_names(requests_by_use[DependencyUse.UNKNOWN]))
+        return DependencyNotUsed(fault.type, step.name, dependencies, unused) if unused.total else None
+
+
+def _proxies_of(fault: ResolvedFault, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the proxies that get a fault. A cluster's proxy NAME includes those of its servers, NAME-1 and so on."""
+    names = fault.common.proxies
+    available = sorted({proxy for name in task.targets if name in nodes for proxy in nodes[name].proxies})
+    return [proxy for proxy in available if not names or proxy in names or re.sub(r"-\d+$", "", proxy) in names]
+
+
+def _to_stored(source: _SourceInfo, proxy: str, attribution: Attribution) -> StoredDependencyCalls:
+    return StoredDependencyCalls(
+        source.name,
+        source.is_load,
+        proxy,
+        attribution.use,
+        _rounded(attribution.calls_per_request),
+        _rounded(attribution.background_calls_per_second),
+        attribution.is_sequential,
+    )
+
+
+def _rounded(estimate: float | None) -> float | None:
+    """Round an estimate to three significant digits."""
+    return None if estimate is None else float(f"{estimate:.3g}")
+
+
+def _combined_use(source: _SourceInfo, measured: Sequence[StoredDependencyCalls]) -> DependencyUse:
+    """Return whether a source uses any of several proxies."""
+    uses = {calls.use for calls in measured}
+    if DependencyUse.USED in uses:
+        return DependencyUse.USED
+    # A confirmed write may be queued, and reach its store later among the background calls.
+    may_write_later = source.has_write_audit and any(calls.background_calls_per_second != 0 for calls in measured)
+    return DependencyUse.UNKNOWN if DependencyUse.UNKNOWN in uses or may_write_later else DependencyUse.UNUSED
+
+
+def _was_delayed(fault: ResolvedFault, runs: Sequence[Run], periods: Iterable[RequestPeriod]) -> bool | None:
+    """Return whether a fault that delays every call has delayed a source's requests.
+
+    This decides even if the background is too busy to attribute the calls. The result is None for other faults, and if
+    only some of the requests were slower than before.
+    """
+    delay_ms = _delay_of_every_call_ms(fault)
+    if delay_ms is None:
+        return None
+    start_ms = min(run.active_ms for run in runs)
+    before = []
+    during = []
+    for period in periods:
+        if period.requests != 1:
+            continue  # The duration of a single request is unknown.
+        if period.end_ms < start_ms:
+            before.append(period.end_ms - period.start_ms)
+        elif any(run.active_ms <= period.start_ms < run.ended_ms for run in runs):
+            during.append(period.end_ms - period.start_ms)
+    if min(len(before), len(during)) < _MIN_BASELINE_REQUESTS:
+        return None
+    if median(during) >= median(before) + delay_ms / 2 and median(during) > max(before[1:]):
+        return True
+    # A service with a short timeout is delayed by much less than the fault's delay.
+    return False if max(during) < median(before) + _MIN_TIMEOUT_MS else None
+
+
+def _delay_of_every_call_ms(fault: ResolvedFault) -> float | None:
+    """Return the least delay that a fault adds to every call, or None if some calls get no visible delay."""
+    parameters = fault.parameters
+    is_selective = any(parameters.get(name) for name in ("match", "sample", "pulse", "quantiles", "jitterMs"))
+    if is_selective or parameters.get("probability", 1) < 1:
+        return None
+    if fault.type == "blackhole":
+        return _MIN_VISIBLE_DELAY_MS  # The true delay is the service's timeout, which is unknown.
+    delay_ms: float = parameters.get("latencyMs", 0) if fault.type == "latency" else 0
+    return delay_ms if delay_ms >= _MIN_VISIBLE_DELAY_MS else None
+
+
+def _common_time(interval_sets: Sequence[Sequence[Interval]]) -> list[Interval]:
+    """Return the time that each of several sets of disjoint intervals covers. It is empty if there are no sets."""
+    common = list(interval_sets[0]) if interval_sets else []
+    for intervals in interval_sets[1:]:
+        overlaps = (
+            (max(start_ms, other_start_ms), min(end_ms, other_end_ms))
+            for start_ms, end_ms in common
+            for other_start_ms, other_end_ms in intervals
+        )
+        common = [(start_ms, end_ms) for start_ms, end_ms in overlaps if start_ms < end_ms]
+    return common

@@ -1,0 +1,38 @@
+"""Tests of the hints that say which request to probe when the probed ones evade a fault."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftchaos.api.task_views import reason_view
+from raftchaos.cli.hints import unreached_request_hints
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import DependencyNotUsed, FaultTouchedNothing
+from tests.support.api.task_views import step, task
+
+
+def test_a_page_that_does_not_use_the_dependency_is_to_be_replaced() -> None:
+    reason = DependencyNotUsed("latency", "slow", NameSample(("redis",), 1), NameSample(("GET /",), 1))
+    (hint,) = unreached_request_hints(task(reasons=[reason_view(reason)]))
+    assert "a page that needs redis" in hint
+
+
+@pytest.mark.parametrize(
+    ("fault", "parameters", "affects_only_writes"),
+    [
+        ("postgresql_error", {"error": "read_only_sql_transaction"}, True),
+        ("postgresql_error", {"error": "admin_shutdown"}, False),
+        ("http_error", {"match": {"method": ["POST", "PUT"]}}, True),
+        ("http_error", {"match": {"method": ["GET", "PUT"]}}, False),
+    ],
+)
+def test_a_fault_on_writes_needs_a_request_that_writes(
+    fault: str, parameters: dict[str, Any], affects_only_writes: bool
+) -> None:
+    view = task(
+        steps=[step(name="one", faults=[{"type": fault, "parameters": parameters}])],
+        reasons=[reason_view(FaultTouchedNothing(fault, "one"))],
+    )
+    assert any("a request that writes" in hint for hint in unreached_request_hints(view)) is affects_only_writes
