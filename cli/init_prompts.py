@@ -1,29 +1,35 @@
-"""The interactive prompts of `raftchaos init`: the service's address, its dependencies, and what counts as healthy."""
+"""The interactive prompts of `raftchaos init`: the service's address, its dependencies, its health, and its login."""
 
 from __future__ import annotations
 
 import asyncio
 import re
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
 from raftchaos.address import format_address
+from raftchaos.cli.init_application import read_password
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
 from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, list_tcp_sockets, rank_dependencies
-from raftchaos.onboarding.experiments import HealthCriteria, parse_dependency, parse_status
+from raftchaos.onboarding.experiments import MAX_BELOW_MS, HealthCriteria, parse_dependency, parse_status
+from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import observe_service, parse_service_location
 
 if TYPE_CHECKING:
-    from raftchaos.onboarding.service import Service, ServiceObservation
+    from raftchaos.onboarding.service import Service
 
 T = TypeVar("T")
 
+# The default answers to the questions about a healthy response.
+_AS_BEFORE_FAULT: Final = "as before the fault"
+_AUTOMATIC: Final = "automatic"
 
-def prompt_service() -> tuple[Service, ServiceObservation]:
-    """Prompt for the address of the service, and return the service with its current response.
+
+def prompt_service() -> Service:
+    """Prompt for the address of the service, and show its current response.
 
     If an HTTP service does not respond properly, the prompt repeats. If the user then enters the same address again,
     the address is accepted despite the problem.
@@ -41,7 +47,7 @@ def prompt_service() -> tuple[Service, ServiceObservation]:
         _echo_stderr(f"   now: {description}")
         address = format_address(location.host, location.port) if location.http_assumed else location.url
         if not response.problem or not service.url or address == previous_address:
-            return service, response
+            return service
         previous_address = address
         _echo_stderr("   Correct the address, or start the service and press Enter.")
 
@@ -80,16 +86,31 @@ def _parse_selection(text: str, suggestions: Sequence[Dependency]) -> list[tuple
     return [parse_dependency(addresses_by_number.get(word, word)) for word in words]
 
 
-def prompt_health_criteria(service: Service, response: ServiceObservation, status: str | None) -> HealthCriteria:
-    """Prompt for the status and the response time of a healthy service. `status` is the value of `--status`."""
+def prompt_health_criteria(service: Service, given: HealthCriteria) -> HealthCriteria:
+    """Prompt for the status and the response time of a healthy service, unless the options have `given` the latter."""
+    if given.below_ms is not None:
+        return given
     _echo_stderr("3. When is the service healthy?")
+    status = given.status
     if service.url and status is None:
-        default_status = str(response.status) if 200 <= response.status < 400 else "2xx"
-        expected_status = _prompt("   expected HTTP status", parse_status, default_status)
-    else:
-        expected_status = parse_status(status or "2xx")
-    max_ms = click.prompt("   maximum response time, in ms", "1000", type=Milliseconds(1, 59_000), err=True)
-    return HealthCriteria(expected_status, round(max_ms))
+        status = _prompt("   expected HTTP status", _parse_optional_status, _AS_BEFORE_FAULT)
+    below_ms = _prompt("   maximum response time, in ms", _parse_optional_milliseconds, _AUTOMATIC)
+    return HealthCriteria(status, below_ms)
+
+
+def _parse_optional_status(text: str) -> int | str | None:
+    return None if text == _AS_BEFORE_FAULT else parse_status(text)
+
+
+def _parse_optional_milliseconds(text: str) -> int | None:
+    return None if text == _AUTOMATIC else round(Milliseconds(1, MAX_BELOW_MS).convert(text, None, None))
+
+
+def prompt_login(form_url: str) -> FormCredentials | None:
+    """Prompt for the user name and password for a login form. Return None if the user enters no name."""
+    _echo_stderr("4. The page needs a login. The password is stored outside the files that you commit.")
+    user = _prompt("   user name", str, "")
+    return FormCredentials(form_url, user, read_password(user)) if user else None
 
 
 def _prompt(question: str, parse: Callable[[str], T], default: str | None = None) -> T:

@@ -96,12 +96,17 @@ class PeerSettings:
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
-    """The directory of secrets for probes and loads. Each subdirectory holds the secrets for one host."""
+    """The directory of secrets for probes and loads, if it is not the default one. See `secret_dir`."""
     probe_link_local: bool = False
     """Whether probes may connect to link-local addresses, which include cloud metadata services."""
     log_format: str = "console"
     notifiers: tuple[NotifierSettings, ...] = ()
     """The receivers, such as webhooks, to which this peer sends notifications while it is the Raft leader."""
+
+    @property
+    def secret_dir(self) -> Path:
+        """The directory of secrets for probes and loads. Each subdirectory holds the secrets for one host."""
+        return self.secrets or self.data_dir / "secrets"
 
     @property
     def own_ports(self) -> frozenset[int]:

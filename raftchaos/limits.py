@@ -546,6 +546,8 @@ MAX_SEQUENCE_REQUESTS: Final = 16
 """The maximum number of requests in a sequence or login. A longer sequence would hardly fit into a probe's timeout."""
 MAX_CAPTURES: Final = 8
 """The maximum number of values that are captured from one response. Each may need a search of the whole body."""
+MAX_SECRET_LENGTH: Final = 8 * 1024
+"""The maximum length of a secret. Cookies and signed tokens can be as long as web servers allow a header to be."""
 PROBE_CHECK_CPU_SECONDS: Final = 0.05
 """The CPU time for checking one response. It is limited because a regular expression might never finish."""
 

@@ -1,5 +1,7 @@
 """`raftchaos init`: generate the first experiments for a service, and the configuration of their peer.
 
+The experiments refer to an Application document, which holds the service's login and requests.
+
 The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service. With
 `--weak-spots`, the command also writes an *exploration*: an automatic search for the smallest sets of faults that break
 the service. An exploration needs one more proxy in front of the service, called the *entry*.
@@ -12,28 +14,40 @@ import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from raftchaos.address import describe_address_change, is_loopback, parse_address
+from raftchaos.address import HTTP_PREFIX, describe_address_change, is_loopback, parse_address
 from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, output_option
-from raftchaos.cli.views.output import as_yaml, escape, show
-from raftchaos.config import peer_settings, read_config
+from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
+from raftchaos.config import peer_settings, read_config, sanitize_name
 from raftchaos.errors import Conflict, UsageError
-from raftchaos.files import is_locked
+from raftchaos.files import absolute_path, is_locked, read_text
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
 
 if TYPE_CHECKING:
-    from raftchaos.onboarding.experiments import PlannedProxy
+    from raftchaos.cli.init_application import ApplicationOptions
+    from raftchaos.model.spec.application import ApplicationSpec
+    from raftchaos.model.state.resolved import ResolvedProbe
+    from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
+    from raftchaos.onboarding.experiments import HealthCriteria
     from raftchaos.onboarding.peer import PlannedPeer
+    from raftchaos.onboarding.service import Service
 
+_CONFIG_FILE_NAME: Final = "peer.yaml"
 _PEER_HEADER: Final = """\
 # This peer has a proxy for each dependency of your service. `raftchaos run` starts it in the background if necessary.
 # To run it in a terminal of its own: raftchaos peer --config {file}
 # Your service connects to `listen` instead of `upstream`, and only while this peer runs.
+"""
+_APPLICATION_HEADER: Final = """\
+# The experiments probe every request in this file. To test another page, add it to `requests`.
+"""
+_SECRETS_COMMENT: Final = """\
+# Each `valueFrom` names a file in the folder `secrets` of the peer's data directory, so this file holds no credentials.
 """
 _EXPERIMENT_HEADER: Final = """\
 # {question} Run it: raftchaos run {file} --wait
@@ -46,23 +60,73 @@ _EXPLORATION_COMMENT: Final = """\
 """
 
 
+class _Subject(NamedTuple):
+    """The service to test."""
+
+    service: Service
+    dependencies: Sequence[tuple[str, str]]
+    """The name and the address of each dependency."""
+    criteria: HealthCriteria
+    application_file: Path
+    application_text: str = ""
+    """The Application document as YAML. It is empty for a service that does not speak HTTP."""
+    draft: ApplicationDraft | None = None
+    """The newly generated application, or None if the file is not written."""
+
+
 @click.command("init")
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
-    "--service", metavar="URL|HOST:PORT", help="Address of your service. Choose a page that uses all its dependencies."
+    "--service",
+    "services",
+    metavar="URL|HOST:PORT",
+    multiple=True,
+    help="A page of your service. Repeatable; further ones may be paths. Choose pages that use all dependencies.",
 )
+@click.option(
+    "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header of all requests. Repeatable."
+)
+@click.option(
+    "--curl",
+    "curls",
+    metavar="COMMAND|FILE|-",
+    multiple=True,
+    help="A request from a browser's Copy as cURL. One that sends a password becomes the login. Repeatable.",
+)
+@click.option(
+    "--har",
+    metavar="FILE|-",
+    type=click.Path(path_type=Path),
+    help="A browser session, exported as HAR. Its login and its first pages are used.",
+)
+@click.option("--with-writes", is_flag=True, help="Also probe a session's requests that may change data, such as POST.")
+@click.option(
+    "--login", "login_url", metavar="URL", help="The page with the login form; default: where the service redirects."
+)
+@click.option(
+    "--user",
+    metavar="NAME",
+    help="Log in as this user. The password comes from RAFTCHAOS_LOGIN_PASSWORD, --password-stdin or a prompt.",
+)
+@click.option("--password-stdin", is_flag=True, help="Read the password of --user from standard input.")
 @click.option(
     "--depends-on",
     metavar="[NAME=]HOST:PORT",
     multiple=True,
     help="A dependency of the service; may also be https://HOST. Repeatable.",
 )
-@click.option("--below-ms", metavar="N", type=Milliseconds(1, 59_000), help="Maximum response time, in milliseconds.")
-@click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: 2xx.")
+@click.option(
+    "--below-ms",
+    metavar="N",
+    type=Milliseconds(1, 59_000),
+    help="Maximum response time, in milliseconds; default: one second plus three times the measured time.",
+)
+@click.option("--status", metavar="STATUS", help="Expected HTTP status, such as 200; default: as before the fault.")
 @click.option(
     "--force",
     is_flag=True,
-    help="Replace the files of an earlier `init`. Other settings and the addresses of proxies are kept.",
+    help="Replace the files of an earlier `init`. Other settings and the addresses of proxies are kept, and so is "
+    "the application unless you describe it again.",
 )
 @click.option(
     "--weak-spots",
@@ -72,100 +136,217 @@ _EXPLORATION_COMMENT: Final = """\
 @output_option
 def command(
     folder: Path,
-    service: str | None,
     depends_on: tuple[str, ...],
     below_ms: float | None,
     status: str | None,
     force: bool,
     weak_spots: bool,
     output: str,
+    **application_options: Any,
 ) -> None:
     """Write the first experiments for your service, and the settings of their peer, to DIR (default: chaos).
 
-    Asks three questions: the address of your service, its dependencies (suggested from the open connections of this
-    machine), and what counts as healthy. With --service, --depends-on and --below-ms it asks nothing.
+    Asks for the address of your service, its dependencies (suggested from the open connections of this machine), what
+    counts as healthy, and a login if it needs one. With --service and --depends-on it asks none of this.
+
+    The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
 
     \b
     Examples:
       raftchaos init
-      raftchaos init --service http://127.0.0.1:8080/cart --depends-on 127.0.0.1:6379 --below-ms 500
+      raftchaos init --service http://127.0.0.1:8080/cart --service /orders --depends-on 127.0.0.1:6379
+      raftchaos init --service http://127.0.0.1:8080/cart --login /login --user alice
+      raftchaos init --service http://127.0.0.1:8080/api/cart --curl login.txt
+      raftchaos init --har session.har
     """
-    from raftchaos.cli.init_prompts import prompt_dependencies, prompt_health_criteria, prompt_service
-    from raftchaos.onboarding import explore as onboarding_explore
+    from raftchaos.cli.init_application import ApplicationOptions, draft_notes, login_advice, print_trials
     from raftchaos.onboarding.clusters import detect_clusters
-    from raftchaos.onboarding.experiments import HealthCriteria, generate_experiments, parse_dependency, parse_status
+    from raftchaos.onboarding.credentials import copy_secrets
+    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
+    from raftchaos.onboarding.explore import unsupported_reason
     from raftchaos.onboarding.peer import plan_peer
-    from raftchaos.onboarding.service import observe_service, parse_service_location
+    from raftchaos.onboarding.service import check_readiness
 
-    is_missing_by_option = {"--service": not service, "--depends-on": not depends_on, "--below-ms": below_ms is None}
-    if any(is_missing_by_option.values()) and (sys.stdin is None or not sys.stdin.isatty()):
-        missing_options = ", ".join(name for name, is_missing in is_missing_by_option.items() if is_missing)
+    options = ApplicationOptions(**application_options)
+    criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
+    subject = _describe_subject(folder, options, depends_on, criteria, force=force)
+    addresses = [address for _, address in subject.dependencies]
+    reason_against_search = unsupported_reason(subject.service, addresses)
+    if weak_spots and reason_against_search:
+        raise UsageError(f"a search for weak spots {reason_against_search}", hint="leave out --weak-spots")
+
+    config_file = folder / _CONFIG_FILE_NAME
+    cluster_kinds = asyncio.run(detect_clusters(addresses))
+    peer = plan_peer(subject.service, subject.dependencies, config_file, set(cluster_kinds), entry=weak_spots)
+    experiment_texts = _generate_experiments(subject, peer)
+    probes = _validate_experiments(experiment_texts, subject.application_text)
+    _check_overwrite(experiment_texts, force)
+    project_texts = {config_file: _PEER_HEADER.format(file=shlex.quote(str(config_file))) + as_yaml([peer.settings])}
+    if subject.draft is not None:
+        project_texts[subject.application_file] = subject.application_text
+    _write_files(project_texts | experiment_texts)
+
+    secret_dir = peer_settings({}, read_config(config_file)).secret_dir  # This also checks the written settings.
+    notes = []
+    advice = ""
+    if subject.draft is not None:
+        advice = login_advice(subject.draft, options) if subject.criteria.status is None else ""
+        print_trials(subject.draft)
+        notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
+    if peer.entry:
+        copy_secrets(secret_dir, subject.service.url, HTTP_PREFIX + peer.entry.listen)
+    # Without the login that they need, the probes would only repeat the advice in less helpful words.
+    notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
+    notes += [*_proxy_notes(peer, cluster_kinds, config_file), advice]
+    for note in filter(None, notes):
+        print_note(sanitize(f"note: {note}"))
+    search_command = "" if weak_spots or reason_against_search else _search_command(folder, subject.dependencies)
+    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, search_command)
+
+
+def _describe_subject(
+    folder: Path, options: ApplicationOptions, depends_on: Sequence[str], criteria: HealthCriteria, *, force: bool
+) -> _Subject:
+    """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
+    from raftchaos.cli.init_prompts import prompt_dependencies, prompt_health_criteria
+    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, parse_dependency
+    from raftchaos.onboarding.service import parse_service_location
+
+    file = folder / APPLICATION_FILE_NAME
+    keeps_application = file.exists() and not any([*options, *criteria])
+    is_interactive = not (options.has_requests or keeps_application)
+    _require_terminal({"--service": is_interactive, "--depends-on": not depends_on})
+    # Fail before the user has answered any questions.
+    _check_overwrite([folder / _CONFIG_FILE_NAME, *([] if keeps_application else [file])], force)
+    dependencies = [parse_dependency(text) for text in depends_on]
+    if keeps_application:
+        text = read_text(file)
+        service = parse_service_location(_parse_application(file, text).base_url)
+        print_note(sanitize(f"note: keeping {file}; to replace it, pass --service, --curl or --har"))
+        return _Subject(service, dependencies or prompt_dependencies(service), criteria, file, text)
+    service, given = _locate_service(options)
+    dependencies = dependencies or prompt_dependencies(service)
+    if is_interactive:
+        criteria = prompt_health_criteria(service, criteria)
+    if given is None:
+        return _Subject(service, dependencies, criteria, file)
+    draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
+    return _Subject(service, dependencies, criteria, file, _application_text(draft), draft)
+
+
+def _require_terminal(is_missing_by_option: Mapping[str, bool]) -> None:
+    """Raise `UsageError` if an option is missing and there is no terminal on which to ask for it."""
+    missing_options = [name for name, is_missing in is_missing_by_option.items() if is_missing]
+    if missing_options and (sys.stdin is None or not sys.stdin.isatty()):
         raise UsageError(
-            f"there is no terminal to ask for {missing_options}",
+            f"there is no terminal to ask for {', '.join(missing_options)}",
             hint=RunCommand("for an example with options", "raftchaos init --help"),
         )
-    config_file = folder / "peer.yaml"
-    _check_overwrite([config_file], force)  # Fail before the user has answered any questions.
-    criteria = None if below_ms is None else HealthCriteria(parse_status(status or "2xx"), round(below_ms))
-    named_dependencies = [parse_dependency(text) for text in depends_on]
-    if service:
-        service_location, first_response = asyncio.run(observe_service(parse_service_location(service)))
-    else:
-        service_location, first_response = prompt_service()
-    named_dependencies = named_dependencies or prompt_dependencies(service_location)
-    criteria = criteria or prompt_health_criteria(service_location, first_response, status)
 
-    cluster_kinds = asyncio.run(detect_clusters(address for _, address in named_dependencies))
-    unsupported_reason = onboarding_explore.unsupported_reason(
-        service_location, [address for _, address in named_dependencies]
-    )
-    if weak_spots and unsupported_reason:
-        raise UsageError(f"a search for weak spots {unsupported_reason}", hint="leave out --weak-spots")
-    peer = plan_peer(service_location, named_dependencies, config_file, set(cluster_kinds), entry=weak_spots)
-    documents = generate_experiments(service_location, criteria, peer.name, peer.proxies)
-    if peer.entry:
-        documents[onboarding_explore.EXPLORATION_NAME] = onboarding_explore.generate_exploration(
-            service_location, criteria, peer.name, peer.entry, peer.proxies
-        )
-    documents_by_file = {folder / "experiments" / f"{name}.yaml": document for name, document in documents.items()}
-    texts = {file: _experiment_text(file, document) for file, document in documents_by_file.items()}
-    problems = _validate_and_probe(texts, peer.proxies)
+
+def _locate_service(options: ApplicationOptions) -> tuple[Service, ApplicationInput | None]:
+    """Return the service's address, and its requests and login. The latter is None if it does not speak HTTP."""
+    from raftchaos.cli.init_application import read_application_input
+    from raftchaos.cli.init_prompts import prompt_service
+    from raftchaos.onboarding.service import observe_service, parse_service_location
+
+    service = None
+    if not options.has_requests:
+        service = prompt_service()
+        options = options._replace(services=[service.url])
+    elif len(options.services) == 1 and not any(options._replace(services=())):
+        service = parse_service_location(options.services[0])
+        if service.http_assumed:
+            service, _ = asyncio.run(observe_service(service))
+    if service is not None and not service.url:
+        return service, None
+    given = read_application_input(options)
+    return parse_service_location(given.all_requests[0].origin), given
+
+
+def _draft_application(
+    folder: Path, given: ApplicationInput, criteria: HealthCriteria, *, may_prompt: bool
+) -> ApplicationDraft:
+    """Generate the Application document. With `may_prompt`, ask for credentials if a request leads to a login form."""
+    from raftchaos.cli.init_prompts import prompt_login
+    from raftchaos.onboarding.application import draft_application
+
+    name = sanitize_name(absolute_path(folder).parent.name) or "application"
+    draft = asyncio.run(draft_application(name, given, criteria))
+    trial = draft.trials[0]
+    if not (may_prompt and given.login is None and trial.visit and trial.needs_login):
+        return draft
+    page = trial.visit.destination
+    credentials = prompt_login(page.url) if page.html.login_form or page.asks_for_basic_authentication else None
+    if credentials is None:
+        return draft
+    return asyncio.run(draft_application(name, given._replace(login=credentials), criteria))
+
+
+def _parse_application(file: Path, text: str) -> ApplicationSpec:
+    """Return the spec of the Application in a file. Raises `InvalidDocument`, or `UsageError` if there is none."""
+    from raftchaos.model.loader import load_documents
+    from raftchaos.model.spec.documents import Application
+
+    for document in load_documents(text, str(file)):
+        if isinstance(document.model, Application):
+            return document.model.spec
+    raise UsageError(f"found no Application in {file}", hint="replace it with --service URL --force")
+
+
+def _proxy_notes(peer: PlannedPeer, cluster_kinds: Mapping[str, str], config_file: Path) -> list[str]:
+    """Return what the user should know about the proxies. `cluster_kinds` names the clustered dependencies."""
     # `proxy.cluster` is the port range for the proxies of a clustered dependency's servers, or empty.
-    problems += [
+    notes = [
         f"{proxy.upstream} is {cluster_kinds[proxy.upstream]}, which announces the addresses of its servers: they get "
         f"proxies at {proxy.cluster}, so that clients cannot bypass raftchaos; see `cluster` in {config_file}"
         for proxy in peer.proxies
         if proxy.cluster and proxy.upstream in cluster_kinds
     ]
     if exposed_addresses := [proxy.listen for proxy in peer.proxies if not is_loopback(parse_address(proxy.listen)[0])]:
-        problems.append(
+        notes.append(
             f"anyone who can connect to {', '.join(exposed_addresses)} reaches your dependencies: "
             "allow only your service"
         )
-    _check_overwrite(texts, force)
-    _write_files(
-        {config_file: _PEER_HEADER.format(file=shlex.quote(str(config_file))) + as_yaml([peer.settings]), **texts}
-    )
-    peer_settings({}, read_config(config_file))  # This raises an error if the written settings are invalid.
-    for problem in problems:
-        click.echo(f"note: {problem}", err=True)
-    search_command = ""
-    if not (weak_spots or unsupported_reason):
-        arguments = [
-            "raftchaos",
-            "init",
-            str(folder),
-            "--service",
-            str(service_location),
-            "--below-ms",
-            str(criteria.below_ms),
-        ]
-        for name, address in named_dependencies:
-            arguments += ["--depends-on", f"{name}={address}"]
-        if criteria.status != "2xx":
-            arguments += ["--status", str(criteria.status)]
-        search_command = shlex.join([*arguments, "--force", "--weak-spots"])
-    _show_next_steps(output, config_file, list(texts), peer, search_command)
+    return notes
+
+
+def _search_command(folder: Path, dependencies: Iterable[tuple[str, str]]) -> str:
+    """Return the command that adds an exploration. It keeps the application, and therefore needs no credentials."""
+    arguments = ["raftchaos", "init", str(folder)]
+    for name, address in dependencies:
+        arguments += ["--depends-on", f"{name}={address}"]
+    return shlex.join([*arguments, "--force", "--weak-spots"])
+
+
+def _application_text(draft: ApplicationDraft) -> str:
+    """Return the Application document as YAML, with introductory comments for the user."""
+    comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
+    return comments + as_yaml([draft.document])
+
+
+def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) -> list[str]:
+    """Store the application's credentials for the peer, and return a note about them if there are any."""
+    from raftchaos.onboarding.credentials import write_secrets
+
+    if not draft.secrets:
+        return []
+    folder = write_secrets(secret_dir, service.url, draft.secrets)
+    return [f"stored the secrets ({', '.join(draft.secrets)}) in {folder}, which only you can read"]
+
+
+def _generate_experiments(subject: _Subject, peer: PlannedPeer) -> dict[Path, str]:
+    """Return the text of each experiment by its file. If the peer has an entry, the last one is an exploration."""
+    from raftchaos.onboarding.experiments import generate_experiments
+    from raftchaos.onboarding.explore import EXPLORATION_NAME, generate_exploration
+
+    documents = generate_experiments(subject.service, subject.criteria, peer.name, peer.proxies)
+    if peer.entry:
+        first_request = _parse_application(subject.application_file, subject.application_text).requests[0]
+        documents[EXPLORATION_NAME] = generate_exploration(first_request, peer.name, peer.entry, peer.proxies)
+    folder = subject.application_file.parent / "experiments"
+    documents_by_file = {folder / f"{name}.yaml": document for name, document in documents.items()}
+    return {file: _experiment_text(file, document) for file, document in documents_by_file.items()}
 
 
 def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
@@ -179,19 +360,17 @@ def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
     return header + as_yaml([document])
 
 
-def _validate_and_probe(texts: Mapping[Path, str], proxies: Iterable[PlannedProxy]) -> list[str]:
-    """Validate the experiments, and return any problems found with the service and its dependencies.
-
-    The experiments share one *probe* (a health check of the service), which is run once.
+def _validate_experiments(texts: Mapping[Path, str], application_text: str) -> Sequence[ResolvedProbe]:
+    """Validate the experiments, and return the *probes* (health checks of the service) that they share.
 
     Raises:
         InvalidDocument: `raftchaos validate` would reject an experiment.
     """
-    from raftchaos.model.loader import load_files, resolve
-    from raftchaos.onboarding.service import check_readiness
+    from raftchaos.model.loader import ApplicationFiles, load_files, resolve
 
-    resolved = resolve(load_files((str(file), text) for file, text in texts.items()))
-    return asyncio.run(check_readiness(resolved[0].steady_state[0], [proxy.upstream for proxy in proxies]))
+    files = [(str(file), text) for file, text in texts.items()]
+    experiments = resolve(load_files(files, application_files=ApplicationFiles(lambda _: application_text)))
+    return experiments[0].steady_state
 
 
 def _check_overwrite(files: Iterable[Path], force: bool) -> None:
@@ -210,11 +389,17 @@ def _write_files(texts: Mapping[Path, str]) -> None:
         file.write_text(text, encoding="utf-8")
 
 
-def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: PlannedPeer, search_command: str) -> None:
+def _show_next_steps(
+    output: str, project_files: Sequence[Path], files: Sequence[Path], peer: PlannedPeer, search_command: str
+) -> None:
     """Print the written files and the next steps.
 
-    `search_command` is the command that would add an exploration. It is suggested unless it is empty.
+    Args:
+        project_files: The peer's configuration, followed by the application if it was written.
+        files: The experiments.
+        search_command: The command that would add an exploration. It is suggested unless it is empty.
     """
+    config = project_files[0]
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
     settings = peer_settings({}, peer.settings)
     reason_for_manual_start = manual_start_reason(settings, peer.settings)
@@ -231,7 +416,7 @@ def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: Pla
     )
     commands = [start_command, f"{run_command} --wait"]
     lines = [
-        f"wrote {config}, and {len(files)} experiments in {files[0].parent}",
+        f"wrote {', '.join(map(str, project_files))}, and {len(files)} experiments in {files[0].parent}",
         "",
         f"1. {first_step}:",
         f"     {start_command}",
@@ -252,7 +437,7 @@ def _show_next_steps(output: str, config: Path, files: Sequence[Path], peer: Pla
             f"     {search_command}",
         ]
     data = {
-        "files": [str(config), *map(str, files)],
+        "files": [str(file) for file in (*project_files, *files)],
         "proxies": [proxy.to_config() for proxy in peer.proxies],
         "commands": commands,
     }

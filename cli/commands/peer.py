@@ -49,7 +49,7 @@ from raftchaos.config import (
     metavar="DIR",
     type=click.Path(),
     help="Folder with secrets that probes and loads may send: DIR/HOST/NAME for HTTPS requests to HOST, "
-    "DIR/HOST:PORT/NAME for plain HTTP on this machine; default: none.",
+    "DIR/HOST:PORT/NAME for plain HTTP on this machine; default: the folder secrets in the data directory.",
 )
 @click.option(
     "--probe-link-local",

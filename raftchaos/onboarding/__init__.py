@@ -6,6 +6,11 @@ generates the first experiments. `doctor` runs *preflight checks*, which show wh
 which faults it could inject. Prompts and terminal output belong to `raftchaos.cli`.
 
 - `service` parses the service's address and checks how it responds.
+- `recorded` defines a request as the user supplies it. `curl` and `har` read such requests from a browser's exports,
+  and `selection` picks the useful ones from a whole session.
+- `application` tries the requests with the client in `browser`, and generates the Application document.
+- `login` finds out how to log in. `replay` and `html_forms` find the CSRF tokens that a form needs.
+- `credentials` moves passwords and tokens out of the document, into the peer's secrets.
 - `dependencies` infers its dependencies from this machine's TCP sockets.
 - `clusters` detects the dependencies that redirect their clients to other servers, such as Kafka.
 - `experiments` assigns names and ports to the proxies, and generates the experiments.

@@ -11,7 +11,7 @@ import itertools
 import math
 import re
 from collections.abc import Iterable, Set
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec import ValidationError, convert
 
@@ -20,10 +20,17 @@ from raftchaos.address import HTTPS_PREFIX, format_address, parse_address, parse
 from raftchaos.errors import UsageError
 from raftchaos.model.schema.names import is_name
 from raftchaos.model.schema.values import StatusPattern
+from raftchaos.model.spec.application import EVERY_REQUEST
 from raftchaos.onboarding.dependencies import service_at
+from raftchaos.onboarding.recorded import Json
 from raftchaos.onboarding.service import Service, reject_unix_socket
 
-Json = dict[str, Any]
+APPLICATION_FILE_NAME: Final = "application.yaml"
+"""The name of the Application document's file, which is beside the folder of the experiments."""
+DEFAULT_BELOW_MS: Final = 1000
+"""The latency limit of a request that takes no time at all. People notice a delay of more than a second."""
+MAX_BELOW_MS: Final = 59_000
+"""The highest latency limit that leaves a margin within the longest timeout of a probe."""
 
 _PROXY_PORTS: Final = range(10_000, 20_000)
 """The ports for proxies, which lie below the kernel's ephemeral range."""
@@ -46,12 +53,12 @@ class PlannedProxy(NamedTuple):
 
 
 class HealthCriteria(NamedTuple):
-    """The conditions that a healthy response of the service meets."""
+    """The conditions for a healthy response that the user has stated."""
 
-    status: int | str
-    """The expected HTTP status, such as 200, or a class such as "2xx"."""
-    below_ms: int
-    """The time within which the complete response must arrive."""
+    status: int | str | None = None
+    """The expected HTTP status, such as 200, or a class such as "2xx". None stands for the one before the fault."""
+    below_ms: int | None = None
+    """The time within which the complete response must arrive, or None to derive it from the measured time."""
 
 
 class _ExperimentTemplate(NamedTuple):
@@ -117,7 +124,8 @@ def parse_dependency(text: str) -> tuple[str, str]:
     host, port, is_https = parse_service(address, what="a dependency")
     # An HTTPS service is named after its domain, so api.stripe.com becomes "stripe".
     domain = ".".join(host.split(".")[-2:])
-    name = name or _default_name(domain if is_https else host, port)
+    is_s3 = re.search(r"(^|\.)s3[.-]", host) is not None  # The domain of such a host names only the cloud provider.
+    name = name or ("s3" if is_s3 else _default_name(domain if is_https else host, port))
     if not is_name(name) or len(name) > _MAX_DEPENDENCY_NAME_LENGTH:
         rule = f"at most {_MAX_DEPENDENCY_NAME_LENGTH} lower-case letters, digits and inner hyphens"
         raise UsageError(f"found the name {name[:80]!r} for a dependency, expected {rule}")
@@ -205,8 +213,14 @@ def _reserved_names(name: str, cluster: str) -> list[str]:
 def generate_experiments(
     service: Service, criteria: HealthCriteria, node: str, planned_proxies: Iterable[PlannedProxy]
 ) -> dict[str, Json]:
-    """Return an experiment for each combination of proxy and template, keyed by its name."""
-    probe = _health_probe(service, criteria)
+    """Return an experiment for each combination of proxy and template, keyed by its name.
+
+    The experiments for an HTTP service refer to its Application document. Any other service gets a `tcp` probe.
+    """
+    if service.url:
+        probes = {"application": f"../{APPLICATION_FILE_NAME}", "steadyState": [{"request": EVERY_REQUEST}]}
+    else:
+        probes = {"steadyState": [_tcp_probe(service, criteria.below_ms or DEFAULT_BELOW_MS)]}
     return {
         f"{proxy.name}-{template.name}": {
             "apiVersion": "raftchaos.io/v1",
@@ -215,7 +229,7 @@ def generate_experiments(
             "spec": {
                 "description": template.question.format(proxy.name),
                 "targetNodes": {"names": [node]},
-                "steadyState": [probe],
+                **probes,
                 "steps": [
                     {
                         "name": f"{proxy.name} {template.name}",
@@ -231,14 +245,11 @@ def generate_experiments(
     }
 
 
-def _health_probe(service: Service, criteria: HealthCriteria) -> Json:
-    expect: Json = {"belowMs": criteria.below_ms}
-    if service.url:
-        expect = {"status": criteria.status, **expect}
+def _tcp_probe(service: Service, below_ms: int) -> Json:
     return {
         "name": "service",
-        "type": "http" if service.url else "tcp",
-        "parameters": {"url": service.url} if service.url else {"address": str(service)},
-        "expect": expect,
-        "timeoutSeconds": math.ceil(criteria.below_ms / 1000) + 1,
+        "type": "tcp",
+        "parameters": {"address": str(service)},
+        "expect": {"belowMs": below_ms},
+        "timeoutSeconds": math.ceil(below_ms / 1000) + 1,
     }

@@ -9,15 +9,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Final
-from urllib.parse import urlsplit
 
 from raftchaos.address import HTTP_PREFIX, parse_service
+from raftchaos.model.spec.application import ApplicationRequest
 from raftchaos.onboarding.dependencies import SERVICES_BY_PORT
-from raftchaos.onboarding.experiments import HealthCriteria, Json, PlannedProxy
+from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, DEFAULT_BELOW_MS, PlannedProxy
+from raftchaos.onboarding.recorded import Json
 from raftchaos.onboarding.service import Service
 
 EXPLORATION_NAME: Final = "weak-spots"
-_HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse")
+_HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse", "S3")
 """The kinds of dependency that might speak HTTP. The empty string stands for an unknown kind."""
 _REQUESTS_PER_SECOND: Final = 20  # A service on a laptop can sustain this rate.
 _DEADLINE_SECONDS: Final = 300
@@ -33,14 +34,15 @@ def unsupported_reason(service: Service, dependencies: Iterable[str]) -> str:
 
 
 def generate_exploration(
-    service: Service, criteria: HealthCriteria, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
+    request: ApplicationRequest, node: str, entry: PlannedProxy, proxies: Iterable[PlannedProxy]
 ) -> Json:
     """Return an exploration that injects errors and latency into each dependency that might speak HTTP.
 
-    `criteria.below_ms` is the maximum response time of a healthy service.
+    Its load sends `request` through the proxy `entry`, and applies the request's latency limit.
     """
-    url = urlsplit(service.url)._replace(netloc=entry.listen).geturl()
-    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": criteria.below_ms}}
+    below_ms = round(request.expect.below_ms if request.expect and request.expect.below_ms else DEFAULT_BELOW_MS)
+    load = {"name": "customers", "request": request.name, "url": HTTP_PREFIX + entry.listen}
+    expect = {"errorShareBelow": 0.02, "latency": {"belowMs": below_ms}}
     return {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
@@ -48,7 +50,8 @@ def generate_exploration(
         "spec": {
             "description": "What is the smallest set of faults that breaks the service?",
             "targetNodes": {"names": [node]},
-            "load": [{"name": "customers", "url": url, "requestsPerSecond": _REQUESTS_PER_SECOND}],
+            "application": f"../{APPLICATION_FILE_NAME}",
+            "load": [{**load, "requestsPerSecond": _REQUESTS_PER_SECOND}],
             "steadyState": [
                 {"name": "service", "type": "traffic", "parameters": {"proxy": entry.name}, "expect": expect}
             ],
@@ -60,7 +63,7 @@ def generate_exploration(
                     {
                         "name": "slow",
                         "type": "latency",
-                        "parameters": {"latencyMs": min(2 * criteria.below_ms, 60_000)},
+                        "parameters": {"latencyMs": min(2 * below_ms, 60_000)},
                     },
                 ],
             },

@@ -9,6 +9,7 @@ import re
 import socket
 import time
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -118,23 +119,33 @@ async def observe_service(service: Service) -> tuple[Service, ServiceObservation
     return service, ServiceObservation(problem=problem)
 
 
-async def check_readiness(probe: ResolvedProbe, dependencies: Iterable[str]) -> list[str]:
+async def check_readiness(probes: Iterable[ResolvedProbe], dependencies: Iterable[str], secret_dir: Path) -> list[str]:
     """Return the problems that would currently hinder an experiment.
 
-    There is one problem if `probe` (the service's health check) fails, and one for each address in `dependencies` that
-    this machine cannot connect to.
+    There is one problem for each of the `probes` (the service's health checks) that fails, and one for each address in
+    `dependencies` that this machine cannot connect to.
     """
+    problems = await asyncio.gather(
+        *(_check_probe(probe, secret_dir) for probe in probes), *map(_check_reachable, dependencies)
+    )
+    return [problem for problem in problems if problem]
+
+
+async def _check_probe(probe: ResolvedProbe, secret_dir: Path) -> str:
+    """Run a probe as a peer would, including its login. Return why it failed, or "" if it passed."""
     from raftchaos.probes.base import ProbePolicy
     from raftchaos.probes.runner import create_prober, run_probe_once
 
-    failure = (await run_probe_once(probe.name, probe, create_prober(probe, ProbePolicy()))).failure
-    service_problem = ""
-    if failure is not None:
-        service_problem = (
-            f"the service is not healthy, and no experiment begins until it is: {describe_failure(failure)}"
-        )
-    dependency_problems = await asyncio.gather(*map(_check_reachable, dependencies))
-    return [problem for problem in (service_problem, *dependency_problems) if problem]
+    prober = create_prober(probe, ProbePolicy(secret_dir=secret_dir))
+    try:
+        failure = (await run_probe_once(probe.name, probe, prober)).failure
+    finally:
+        await prober.close()
+    if failure is None:
+        return ""
+    return (
+        f"the service is not healthy, and no experiment begins until it is: {probe.name}: {describe_failure(failure)}"
+    )
 
 
 async def _check_reachable(address: str) -> str:

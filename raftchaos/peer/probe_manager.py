@@ -198,4 +198,4 @@ class Monitoring:
 
 def _probe_policy(settings: PeerSettings) -> ProbePolicy:
     """Return the restrictions that this peer imposes on the probes and loads of experiments."""
-    return ProbePolicy(settings.plugins, settings.probe_link_local, settings.secrets, settings.own_ports)
+    return ProbePolicy(settings.plugins, settings.probe_link_local, settings.secret_dir, settings.own_ports)

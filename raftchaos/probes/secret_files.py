@@ -1,6 +1,6 @@
 """Reads the secrets that probes and loads refer to with `{valueFrom: NAME}`.
 
-Secrets are files in the directory that a peer is given with `--secrets DIR`. The path of a file decides where its
+Secrets are files in the peer's secret directory DIR, which `--secrets` sets. The path of a file decides where its
 content may be sent:
 
 - `DIR/HOST/NAME` is for HTTPS requests to that host, such as `DIR/shop.example/token`.
@@ -57,11 +57,11 @@ def _read_secret(secret_dir: Path | None, host: str, name: str) -> str:
     if not host.strip(".") or "/" in host:
         raise ProbeUnavailableError(SecretUnavailable(host, name, "invalidHost"))
     try:
-        secret = read_regular_file(secret_dir / host / name, limits.MAX_HEADER_LENGTH + 1).decode().strip()
+        secret = read_regular_file(secret_dir / host / name, limits.MAX_SECRET_LENGTH + 1).decode().strip()
     except OSError as error:
         raise ProbeUnavailableError(SecretUnavailable(host, name, "unreadable", str(error.strerror))) from None
     except UnicodeDecodeError:
         secret = ""
-    if not (0 < len(secret) <= limits.MAX_HEADER_LENGTH and secret.isascii() and secret.isprintable()):
+    if not (0 < len(secret) <= limits.MAX_SECRET_LENGTH and secret.isascii() and secret.isprintable()):
         raise ProbeUnavailableError(SecretUnavailable(host, name, "malformed"))
     return secret

@@ -77,6 +77,7 @@ class _Expansion:
         self._sources: dict[Path, Location] = {}
         """The location at which the user wrote each value, by the value's path in the expanded experiment."""
         self._unreadable_paths: set[Path] = set()
+        self._has_references = False
         self._probe_names: dict[str, list[str]] = {}
         """The names of the probes that replace a named probe of every request."""
 
@@ -89,7 +90,7 @@ class _Expansion:
         if isinstance(spec.get("assertions"), list):
             spec["assertions"] = self._expand_assertions(spec)
         origin = self._experiment.origin
-        if all(source.origin is origin for source in self._sources.values()) and not self._unreadable_paths:
+        if not self._has_references:
             actual = f"no probe or load that uses {self._application.origin.file}"
             expected = f'a probe with a `request`, such as {{request: "{EVERY_REQUEST}"}}'
             self._problems.add(origin, ("spec", "steadyState"), actual, InvalidValue(expected))
@@ -133,6 +134,7 @@ class _Expansion:
 
     def _select_requests(self, entry: Mapping[str, Any], field: str, location: Location) -> list[int]:
         """Return the indexes of the requests that a probe or load names. If there is none, report a problem."""
+        self._has_references = True
         name = entry["request"]
         names = [request["name"] for request in self._requests]
         if entry.get("type", "http") != "http":

@@ -5,6 +5,7 @@ The tests type the README's commands against a service that needs Redis, and exp
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -16,18 +17,23 @@ from pathlib import Path
 import pytest
 import yaml
 
+from raftchaos.cli.init_application import PASSWORD_VARIABLE
+from raftchaos.config import peer_settings, read_config
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.processes.http_traffic import probe
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.services.order_service import PASSWORD, order_service
 from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
 from tests.support.terminal import UserTerminal
 
 README = (REPOSITORY_ROOT / "README.md").read_text(encoding="utf-8")
+FIRST_STEPS = (REPOSITORY_ROOT / "docs" / "first-steps.md").read_text(encoding="utf-8")
+MAX_COMMANDS_TO_FIRST_VERDICT = 4
 
 
 @pytest.fixture
@@ -107,8 +113,30 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
             wait_until(lambda: probe(port)[2] == 200, 20, "the service answers through the proxy")
             assert "verdict passed" in terminal.type(slow)
             failed = terminal.type(slow.replace("slow", "down"), code=1)
-            assert "got status 503, expected 200" in failed
+            assert "got status 503" in failed
             assert "look for an unhandled error" in failed
+
+
+def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(terminal: UserTerminal) -> None:
+    """The commands are those of the documentation, and no file is edited."""
+    commands = shell_commands(page_section(FIRST_STEPS, "Behind a login"))
+    assert len(commands) <= MAX_COMMANDS_TO_FIRST_VERDICT
+    init, start, run = commands
+    terminal.environment.pop("RAFTCHAOS_PEER")
+    terminal.environment["XDG_CONFIG_HOME"] = str(terminal.folder / "config")
+    terminal.environment[PASSWORD_VARIABLE] = PASSWORD
+    with order_service() as application, contextlib.closing(Upstream()) as dependency:
+        application.dependency = f"127.0.0.1:{dependency.port}"
+        terminal.ports["8080"] = str(application.server_port)
+        output = terminal.type(init.replace("127.0.0.1:6379", f"redis={application.dependency}"))
+        # With the peer's port among its own, the terminal removes the peer's socket afterward.
+        settings = peer_settings({}, read_config(terminal.folder / "chaos" / "peer.yaml"))
+        terminal.ports["7480"] = settings.listen.rpartition(":")[2]
+        terminal.type(start)
+        application.dependency = re.findall(r"(\S+) instead of", output)[0]
+        (task,) = json.loads(terminal.type(f"{run} -o json", code=1))["tasks"]
+    assert task["verdict"] == "failed"
+    assert '"actual": 503' in json.dumps(task), "only the page behind the login returns this status"
 
 
 def test_doctor_does_not_report_the_ports_of_a_running_peer(terminal: UserTerminal, raftchaos: Chaos) -> None:

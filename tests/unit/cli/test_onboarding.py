@@ -13,11 +13,12 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import yaml
 
 from raftchaos.cli import init_prompts
+from raftchaos.cli.files import read_documents
 from raftchaos.config import peer_settings, read_config
 from raftchaos.files import open_lock
+from raftchaos.model.loader import resolve
 from raftchaos.onboarding import peer
 from raftchaos.onboarding.dependencies import Socket
 from raftchaos.subprocesses.local_peer import free_port
@@ -100,7 +101,7 @@ RUN_COMMAND = f"raftchaos run {SLOW_EXPERIMENT}"
     [
         (f"run {SLOW_EXPERIMENT}", ("latencyMs", "latencyMS"), "of latency (did you mean latencyMs?)", RUN_COMMAND),
         (f"run {SLOW_EXPERIMENT}", ("io/v1", "io/v1alpha1"), "expected raftchaos.io/v1", RUN_COMMAND),
-        (f"run {SLOW_EXPERIMENT}", ("    type: ", "   type: "), "check the indentation", RUN_COMMAND),
+        (f"run {SLOW_EXPERIMENT}", ("    scenario: ", "   scenario: "), "check the indentation", RUN_COMMAND),
         (f"run {SLOW_EXPERIMENT} --wiat", None, "no such option", f"{RUN_COMMAND} --wait"),
         (f"run {SLOW_EXPERIMENT} --report a.pdf", None, "'a.pdf'", "raftchaos run --help"),
         (f"run {SLOW_EXPERIMENT} --set region", None, "NAME=VALUE", "raftchaos run --help"),
@@ -201,11 +202,10 @@ def test_init_prompts_for_missing_options(
     assert "found the Unix socket" in result.err
     assert "found 'soon', expected milliseconds, such as 300" in result.err
     assert ("Nothing is connected now" in result.err) is not connected
-    (probe,) = yaml.safe_load(Path("chaos/experiments/redis-slow.yaml").read_text())["spec"]["steadyState"]
-    assert (probe["parameters"], probe["expect"]) == (
-        {"url": "http://127.0.0.1:1/cart"},
-        {"status": 204, "belowMs": 800},
-    )
+    (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-slow.yaml")]))
+    (probe,) = experiment.steady_state
+    assert probe.parameters["url"] == "http://127.0.0.1:1/cart"
+    assert (probe.expect["status"], probe.expect["belowMs"]) == ([204], 800)
 
 
 def test_a_user_without_a_home_has_the_data_beside_the_config(
@@ -253,7 +253,7 @@ def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(
     for _ in range(2):
         result = raftchaos(*shlex.split(offer)[1:])
         assert f"raftchaos run {search_file} --dry-run" in result.out, result.err
-        spec = yaml.safe_load(search_file.read_text())["spec"]
+        spec = read_documents([search_file])[0].data["spec"]
         assert spec["explore"]["proxies"] == ["prices", "mail"]
         assert spec["load"][0]["url"] == "http://127.0.0.1:10001/cart?a=b"
         entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.model.loader import load_documents, resolve
+from raftchaos.model.loader import ApplicationFiles, load_files, resolve
 from raftchaos.model.schema.names import is_name
 from raftchaos.onboarding.experiments import (
     HealthCriteria,
@@ -29,6 +29,8 @@ from raftchaos.onboarding.service import Service, container_address, local_addre
         ("my_shop:8080", "my-shop", "my_shop:8080"),
         ("10.0.0.7:8080", "port-8080", "10.0.0.7:8080"),
         ("localhost:8080", "port-8080", "localhost:8080"),
+        ("127.0.0.1:9000", "s3", "127.0.0.1:9000"),
+        ("https://photos.s3.eu-west-1.amazonaws.com", "s3", "https://photos.s3.eu-west-1.amazonaws.com:443"),
         ("carts=10.0.0.7:6379", "carts", "10.0.0.7:6379"),
         (f"{'a' * 63}.example:1", "a" * 50, f"{'a' * 63}.example:1"),
     ],
@@ -108,8 +110,11 @@ def test_the_experiments_are_valid(service: Service) -> None:
         service, HealthCriteria(200, 1500), "node-1", [PlannedProxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")]
     )
     assert list(experiments) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
+    spec = {"baseUrl": "http://shop", "requests": [{"name": "cart", "path": "/cart", "expect": {"belowMs": 1500}}]}
+    application = {"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec}
+    application_files = ApplicationFiles(lambda _: json.dumps(application))
     for name, document in experiments.items():
-        (resolved,) = resolve(load_documents(json.dumps(document), name))
+        (resolved,) = resolve(load_files([(name, json.dumps(document))], application_files=application_files))
         (probe,) = resolved.steady_state
         assert probe.type == ("http" if service.url else "tcp")
         assert probe.expect["belowMs"] == 1500

@@ -1,0 +1,191 @@
+"""Tests of `raftchaos init` against a real application behind a login."""
+
+from __future__ import annotations
+
+import io
+import json
+import shlex
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+import yaml
+
+from raftchaos.cli.init_application import PASSWORD_VARIABLE
+from raftchaos.config import peer_settings, read_config
+from tests.support.cli import CliResult
+from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
+
+Init = Callable[..., CliResult]
+FORM_HEADERS = {"Content-Type": "application/x-www-form-urlencoded"}
+UNHEALTHY = "the service is not healthy"
+
+
+@pytest.fixture
+def application() -> Iterator[OrderService]:
+    with order_service() as server:
+        yield server
+
+
+@pytest.fixture
+def init(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Init:
+    """A function that runs `init` in an empty project, with the right password in the environment."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.setenv(PASSWORD_VARIABLE, PASSWORD)
+    return lambda *options: raftchaos("init", "--depends-on", "127.0.0.1:2", *options)
+
+
+def written_application(result: CliResult) -> dict[str, Any]:
+    """Return the spec of the written Application, after checking that its probes passed and that it has no secret."""
+    assert result.code == 0, result.err
+    assert UNHEALTHY not in result.err
+    texts = [result.out, result.err, *(file.read_text() for file in Path("chaos").rglob("*.yaml"))]
+    for file in secret_files():
+        assert file.stat().st_mode & 0o777 == 0o600
+        assert not any(file.read_text() in text for text in texts)
+    assert not any(credential in text for credential in (PASSWORD, API_TOKEN, "stale") for text in texts)
+    spec: dict[str, Any] = yaml.safe_load(Path("chaos/application.yaml").read_text())["spec"]
+    return spec
+
+
+def secret_files() -> list[Path]:
+    return list(peer_settings({}, read_config(Path("chaos/peer.yaml"))).secret_dir.glob("*/*"))
+
+
+def json_login(application: OrderService, password: str = PASSWORD) -> str:
+    body = json.dumps({"user": {"name": USER, "password": password}})
+    return shlex.join(["curl", f"{application.url}/api/login", "-H", "Content-Type: application/json", "-d", body])
+
+
+@pytest.mark.parametrize("login_option", [(), ("--login", "/login")])
+def test_a_login_form_is_read_and_filled_in(init: Init, application: OrderService, login_option: tuple[str]) -> None:
+    spec = written_application(init("--service", f"{application.url}/", "--user", USER, *login_option))
+    page, submission = spec["login"]
+    assert page["capture"] == {"csrf": {"formField": "_csrf"}}
+    assert submission["form"] == {
+        "_csrf": "${csrf}",
+        "next": "/orders",
+        "name": USER,
+        "code": {"valueFrom": "password"},
+        "action": "login",
+    }
+    (request,) = spec["requests"]
+    assert request["path"] == "/orders", "the redirect is followed to the page that uses the dependencies"
+    assert list(request["expect"]) == ["belowMs"]
+    assert request["expect"]["belowMs"] > 1000
+
+
+def test_the_suggested_command_logs_in(init: Init, raftchaos: Init, application: OrderService) -> None:
+    suggestion = init("--service", f"{application.url}/orders").err.splitlines()[-1]
+    assert written_application(raftchaos(*shlex.split(suggestion.replace("NAME", USER))[1:]))["login"]
+
+
+@pytest.mark.parametrize(("path", "option"), [("/api/orders", "--header"), ("/admin", "--force --user NAME")])
+def test_a_401_leads_to_a_suggestion(init: Init, application: OrderService, path: str, option: str) -> None:
+    assert option in init("--service", application.url + path).err
+
+
+def test_a_wrong_password_is_reported_before_anything_is_written(
+    init: Init, application: OrderService, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"wrong\n")))
+    form = init("--service", f"{application.url}/orders", "--user", USER, "--password-stdin")
+    api = init("--service", "/api/orders", "--curl", json_login(application, "wrong"))
+    assert (form.code, api.code) == (5, 5)
+    assert not Path("chaos").exists()
+
+
+def test_a_login_that_does_not_open_a_page_is_reported(init: Init, application: OrderService) -> None:
+    result = init("--service", f"{application.url}/api/orders", "--login", "/login", "--user", USER)
+    assert (result.code, "/api/orders returned 401" in result.err) == (5, True)
+
+
+def test_the_token_of_a_json_login_and_its_header_are_found(init: Init, application: OrderService) -> None:
+    Path("login.txt").write_text(json_login(application))
+    spec = written_application(init("--service", "/api/orders", "--curl", "login.txt"))
+    (login,) = spec["login"]
+    assert login["body"] == {"user": {"name": USER, "password": {"valueFrom": "password"}}}
+    assert login["capture"] == {"token": {"jsonPath": '$.data["auth-token"]'}}
+    assert spec["headers"] == {"Authorization": "Token ${token}"}
+
+
+def test_several_pages_share_a_header(init: Init, application: OrderService) -> None:
+    pages = ("--service", f"{application.url}/api/orders", "--service", "/api/orders?page=2")
+    spec = written_application(init(*pages, "--header", f"Authorization: Token {API_TOKEN}", "--status", "200"))
+    assert spec["headers"] == {"Authorization": {"valueFrom": "authorization"}}
+    assert [request["name"] for request in spec["requests"]] == ["api-orders", "api-orders-2"]
+    assert all(request["expect"]["status"] == 200 for request in spec["requests"])
+
+
+def test_basic_authentication_is_used_where_it_is_asked_for(init: Init, application: OrderService) -> None:
+    spec = written_application(init("--service", f"{application.url}/admin", "--user", USER))
+    assert spec["headers"] == {"Authorization": {"valueFrom": "authorization"}}
+
+
+def test_the_cookie_of_a_copied_request_becomes_a_secret(init: Init, application: OrderService) -> None:
+    application.sessions.add("open-session")
+    command = f"curl '{application.url}/orders' -H 'Accept: text/html' -H 'If-None-Match: 1' -b 'session=open-session'"
+    spec = written_application(init("--curl", command))
+    assert spec["headers"] == {"Accept": "text/html", "Cookie": {"valueFrom": "cookie"}}
+
+
+def test_credentials_are_not_sent_to_another_machine_without_tls(init: Init) -> None:
+    result = init("--service", "http://shop.invalid/", "--user", USER)
+    assert (result.code, Path("chaos").exists()) == (2, False)
+
+
+def write_session(application: OrderService) -> str:
+    """Write the HAR file of a browser session whose cookies and CSRF tokens have expired, and return its name."""
+
+    def entry(path: str, status: int = 200, media_type: str = "text/html", **form: str) -> dict[str, Any]:
+        headers = {":authority": "shop", "Cookie": "session=stale", "Referer": application.url + path}
+        request = {
+            "method": "POST" if form else "GET",
+            "url": path if "://" in path else application.url + path,
+            "headers": [{"name": name, "value": value} for name, value in (headers | FORM_HEADERS).items()],
+            **({"postData": {"text": urlencode(form)}} if form else {}),
+        }
+        return {"request": request, "response": {"status": status, "content": {"mimeType": media_type}}}
+
+    entries = [
+        entry("/login"),
+        entry("/theme", media_type="text/css"),
+        entry("https://analytics.example/collect"),
+        entry("/login", _csrf="stale", name=USER, password="mistyped"),
+        entry("/login", 302, _csrf="stale", name=USER, password=PASSWORD),
+        entry("/orders"),
+        entry("/orders?page=2"),
+        entry("/logo.png", 304, ""),
+        entry("/removed-since"),
+        entry("/orders", 303, _csrf="stale", item="book"),
+        entry("/logout"),
+    ]
+    Path("session.har").write_text(json.dumps({"log": {"entries": entries}}))
+    return "session.har"
+
+
+def test_a_recorded_session_yields_its_login_and_its_pages(init: Init, application: OrderService) -> None:
+    spec = written_application(init("--har", write_session(application)))
+    assert spec["login"][1]["form"] == {"_csrf": "${csrf}", "name": USER, "password": {"valueFrom": "password"}}
+    assert [request["path"] for request in spec["requests"]] == ["/orders"]
+    assert application.order_count == 0
+
+
+def test_a_recorded_write_is_replayed_on_request_with_a_current_token(init: Init, application: OrderService) -> None:
+    spec = written_application(init("--har", write_session(application), "--with-writes"))
+    _, submission = spec["requests"][1]["sequence"]
+    assert submission["form"] == {"_csrf": "${csrf}", "item": "book"}
+    assert application.order_count > 0
+
+
+def test_adding_a_search_keeps_the_application_and_shares_its_secrets(
+    init: Init, raftchaos: Init, application: OrderService
+) -> None:
+    first_result = init("--service", f"{application.url}/orders", "--user", USER, "--depends-on", "127.0.0.1:3")
+    spec = written_application(first_result)
+    assert written_application(raftchaos(*shlex.split(first_result.out.splitlines()[-1])[1:])) == spec
+    entry_address = read_config(Path("chaos/peer.yaml"))["proxies"][-1]["listen"]
+    assert {file.parent.name for file in secret_files()} == {application.url.removeprefix("http://"), entry_address}
