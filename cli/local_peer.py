@@ -235,7 +235,7 @@ def _start_peer(settings: PeerSettings, config: Path | None) -> None:
         raise
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     detail = f": {proxy_list}" if proxy_list else ""
-    message = f"started a peer in the background{detail}. It keeps running; to stop it: kill {process.pid}"
+    message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"
     if proxy_list:
         message += "\nthe proxies stop with it, so first point your service back at its dependencies"
     if settings.listen != DEFAULT_API:

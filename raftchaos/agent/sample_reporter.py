@@ -347,7 +347,7 @@ class SampleReporter:
         }
         for task_id, task in self._tasks.items():
             nodes_by_probe = self._probe_assignment.nodes_by_probe(task, state.nodes)
-            for index, (probe, nodes) in enumerate(zip(task.orchestration.steady_state, nodes_by_probe, strict=True)):
+            for index, (probe, nodes) in enumerate(zip(task.probes, nodes_by_probe, strict=True)):
                 if probe.type == traffic.PROBE.type:
                     self._traffic_probes[task_id, index] = previous_traffic_probes.get(
                         (task_id, index)

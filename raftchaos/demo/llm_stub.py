@@ -27,7 +27,7 @@ from raftchaos.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
 _WORD_INTERVAL_SECONDS: Final = 0.01
-_MODEL_TIMEOUT_SECONDS: Final = 0.5  # Shorter than the one-second timeout of an experiment's health checks.
+_MODEL_TIMEOUT_SECONDS: Final = 0.5  # Shorter than the shortest timeout of the built-in scenarios' probes.
 _SSE_DATA_PREFIX = b"data: "
 _END_OF_STREAM = b"[DONE]"
 

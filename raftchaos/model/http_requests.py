@@ -62,11 +62,17 @@ class BodyExpected(TextExpected):
     equals: Annotated[
         str | bool | int | float | None, "Expected value at jsonPath: a string, a number, true or false."
     ] = None
+    complete: Annotated[
+        bool,
+        "Whether the baseline must show that no part of the answer is missing; default false. It can if the responses "
+        "before the first fault were streams with a final event, or always the same plain text. Otherwise the verdict "
+        "is inconclusive.",
+    ] = False
 
     def validate(self) -> Violation | None:
         if self.equals is not None and self.json_path is None:
             return FieldConflict("jsonPath together with equals, to select the value to compare")
-        if self.contains is None and self.matches is None and self.json_path is None:
+        if self.contains is None and self.matches is None and self.json_path is None and not self.complete:
             return MissingField("contains, matches or jsonPath")
         return None
 

@@ -9,7 +9,7 @@ user has said nothing. The baseline is the shape of the good responses before th
 | status class                                 | a `status`                                            |
 | redirect target                              | a `Location` header                                   |
 | media type                                   | a `Content-Type` header                               |
-| a reported error, an empty body, a prefix    | a `body`                                              |
+| a reported error, an empty body, a prefix    | a `body` without `complete`                           |
 | valid JSON, the end of a page or of a stream | (always compared)                                     |
 
 Until there is a baseline, a response needs a 2xx status, or must be the redirect with which a form confirms a
@@ -27,6 +27,7 @@ from raftchaos.model.http_requests import BodyExpected, ResponseExpected
 from raftchaos.model.probes.http import HttpExpected
 from raftchaos.model.state.probe_failures import (
     BodyPartlySearched,
+    CompletenessUnknown,
     HeaderMismatch,
     InvalidJsonBody,
     JsonBodyTooLarge,
@@ -165,16 +166,22 @@ def _compare_with_baseline(
             return None
         if not response_shape.is_usual_target(baseline, target):
             return RedirectChanged(response.status, target, baseline.redirects)
+    must_be_complete = expected.body is not None and expected.body.complete
+    states_content = expected.body is not None and not must_be_complete
     if not baseline.reports_error and (error := response_shape.error_indicator(response)):
         # A response that reports an error does not pretend to be complete, so the user's expectation alone decides.
-        return None if expected.body else error
+        return None if states_content else error
     if target is not None or baseline.body is None:
         return None
-    if not expected.body and (failure := response_shape.compare_length(baseline, response)):
+    if not states_content and (failure := response_shape.compare_length(baseline, response)):
         return failure
     if changed_media_type := response_shape.compare_media_type(baseline.body, response):
         return None if "content-type" in expected_headers else changed_media_type
-    return response_shape.compare_structure(baseline.body, response)
+    if failure := response_shape.compare_structure(baseline.body, response):
+        return failure
+    if must_be_complete and not response_shape.reveals_missing_content(baseline):
+        raise ProbeUnavailableError(CompletenessUnknown())
+    return None
 
 
 def _check_content(expected: Expectation, response: HttpResponse) -> ResponseFailure | None:

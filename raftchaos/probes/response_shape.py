@@ -239,6 +239,18 @@ def compare_length(baseline: ResponseShape, response: HttpResponse) -> Incomplet
     return IncompleteBody("prefix") if is_prefix else None
 
 
+def reveals_missing_content(baseline: ResponseShape) -> bool:
+    """Return whether a comparison with this baseline would notice that the end of an answer is missing.
+
+    Valid JSON and the end of an HTML page do not suffice, because a service can wrap half an answer in either.
+    """
+    body = baseline.body
+    if body is None:
+        return False
+    is_constant_text = body.length > 0 and baseline.count >= _MIN_CONSTANT_RESPONSES
+    return is_constant_text or body.end_marker not in ("", _HTML_END)
+
+
 def _fingerprint(text: bytes, full_length: int) -> str:
     """Return two bits of a running checksum at evenly spaced positions of a text, as one digit per position.
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from msgspec import convert
+from msgspec.structs import replace
 
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.call_log import RequestPeriod
@@ -79,9 +80,11 @@ class ProbeRunner:
         self.set_probes(message.probes)
 
     def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
-        """Replace the set of probes. Unchanged probes keep running."""
+        """Replace the set of probes. A probe keeps running, and stays logged in, if only its timeout has changed."""
         for key, (probe, task) in list(self._running.items()):
-            if probes.get(key) != probe:
+            if key in probes and replace(probes[key], timeout_seconds=probe.timeout_seconds) == probe:
+                self._running[key] = probes[key], task
+            else:
                 task.cancel()
                 del self._running[key]
         new_keys = sorted(probes.keys() - self._running.keys())
@@ -100,6 +103,7 @@ class ProbeRunner:
         next_check_at = time.monotonic() - stagger_fraction * probe.interval_seconds
         try:
             while True:
+                probe, _ = self._running[key]  # The timeout may have changed.
                 if isinstance(prober, HttpProber):
                     prober.response_checker.baseline = self._baselines.get(key)
                 self._on_result(await run_probe_once(key, probe, prober))

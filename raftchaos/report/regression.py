@@ -175,7 +175,7 @@ def _probe_document(probe: ResolvedProbe) -> Json:
         "expect": _without_defaults(declaration.expect, probe.expect),
         "during": [phase.value for phase in probe.during],
         "from": _node_selector(probe.source_nodes),
-        "timeoutSeconds": probe.timeout_seconds,
+        "timeoutSeconds": "baseline" if probe.derives_timeout else probe.timeout_seconds,
     }
 
 

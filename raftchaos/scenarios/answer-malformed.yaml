@@ -9,7 +9,7 @@ spec:
     seconds: 30                           # of each step
   description: Does the service survive responses that it cannot parse?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: the JSON ends early
       scenario: http_modify

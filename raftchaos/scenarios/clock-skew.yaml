@@ -10,7 +10,7 @@ spec:
   description: Does the service understand clients whose clocks are wrong?
   targetNodes: {count: 1}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: ten minutes ahead
       scenario: clock_offset

@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
   description: What does the service do when no connection to its database is free?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: few connections, all busy
       durationSeconds: 60

@@ -8,10 +8,9 @@ spec:
   description: Is the service fast enough while all CPUs of a node are busy?
   targetNodes: {count: 1}
   steadyState:
-    - name: the shop answers in time
+    - name: the service answers in time
       type: http
       parameters: {url: "{{ url }}"}
-      expect: {belowMs: 1000}
-      timeoutSeconds: 2
+      timeoutSeconds: baseline      # twice the usual response time, plus one second
   steps:
     - {name: busy, scenario: cpu_load, durationSeconds: 120, parameters: {percent: 100}}

@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
   description: Does the service work while a dependency is down?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: it is down
       scenario: connection_refused

@@ -9,7 +9,7 @@ spec:
   description: Does the service survive a full disk, and continue once space is available again?
   targetNodes: {count: 1}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: the disk is full
       scenario: disk_fill

@@ -8,7 +8,7 @@ spec:
   description: Does the service work while names cannot be looked up?
   targetNodes: {count: 1}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - {name: name servers refuse, scenario: dns_failure, durationSeconds: 60, parameters: {mode: refused}}
     - {name: name servers are silent, scenario: dns_failure, durationSeconds: 60, parameters: {mode: timeout}}

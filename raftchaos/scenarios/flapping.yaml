@@ -7,7 +7,7 @@ spec:
     url: "http://shop.example/"           # your service
   description: Does the service stay stable while a dependency goes down and comes back again and again?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: gone for five seconds of twenty
       scenario: connection_refused

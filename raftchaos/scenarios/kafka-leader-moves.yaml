@@ -9,7 +9,7 @@ spec:
     topic: "*"                            # whose leaders move
   description: Does the service survive while the leaders of its partitions move?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: there is no leader
       scenario: kafka_error

@@ -8,7 +8,7 @@ spec:
   description: Does the service survive a neighbour that leaks memory?
   targetNodes: {count: 1}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: less and less memory
       scenario: memory_pressure

@@ -8,11 +8,10 @@ spec:
   description: Is the service fast enough beside a noisy neighbour?
   targetNodes: {count: 1}
   steadyState:
-    - name: the shop answers in time
+    - name: the service answers in time
       type: http
       parameters: {url: "{{ url }}"}
-      expect: {belowMs: 1000}
-      timeoutSeconds: 2
+      timeoutSeconds: baseline      # twice the usual response time, plus one second
   steps:
     - name: noise
       durationSeconds: 120

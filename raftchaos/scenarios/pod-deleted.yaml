@@ -10,7 +10,7 @@ spec:
   description: Do users notice when a pod is deleted?
   targetPods: {namespace: "{{ namespace }}", selector: {app: "{{ app }}"}}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}, intervalSeconds: 0.5}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline, intervalSeconds: 0.5}
   steps:
     - name: a pod is deleted
       scenario: pod_kill            # with `parameters: {graceSeconds: 0}` it has no time to end

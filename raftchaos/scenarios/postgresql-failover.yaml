@@ -8,9 +8,10 @@ spec:
     proxy: postgresql                     # to the primary
   description: Does the service recover by itself after a failover of its database?
   steadyState:
-    - name: the shop answers
+    - name: the service answers
       type: http
       parameters: {url: "{{ url }}"}
+      timeoutSeconds: baseline
       during: [before, after]             # it may fail while there is no database
   recoverWithinSeconds: 10
   steps:

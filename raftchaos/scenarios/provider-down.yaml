@@ -10,7 +10,7 @@ spec:
     seconds: 60                           # of each step
   description: Does the service survive the outage of a provider, and the slow hour after it?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: it is down
       scenario: http_error

@@ -1,4 +1,5 @@
-# A provider returns 429 Too Many Requests, and says when to retry.
+# A provider returns 429 Too Many Requests, says when to retry, and accepts requests again from then on. This repeats. A client that
+# waits makes no retry while the provider refuses, so the provider gets more requests in that time only if clients retry too early.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: rate-limited}
@@ -6,12 +7,18 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
-    retryAfter: "5"                       # seconds
+    retryAfter: 5                         # seconds, at least 4
     errorsOf: openai                      # or anthropic, gemini, s3, stripe
     seconds: 60                           # of each step
   description: Does the service wait as long as a provider asks it to?
+  load:                             # at a constant rate, even while requests wait
+    - {name: users, url: "{{ url }}", requestsPerSecond: 2, timeoutSeconds: 60}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - name: the service answers
+      type: traffic
+      parameters: {load: users}
+      expect: {errorShareBelow: 0.05}
+      during: [before, after]       # meanwhile its users may have to wait, or be asked to come back
   steps:
     - name: too many requests
       scenario: http_error
@@ -19,7 +26,8 @@ spec:
       parameters:
         proxy: "{{ proxy }}"
         statusCode: 429
-        headers: {Retry-After: "{{ retryAfter }}"}
+        headers: {Retry-After: "{{ retryAfter | string }}"}
         provider: "{{ errorsOf }}"
+        pulse: {activeSeconds: "{{ retryAfter }}", dormantSeconds: "{{ retryAfter + retryAfter }}"}
   assertions:
-    - {proxy: "{{ proxy }}", retryAmplificationBelow: 3}
+    - {proxy: "{{ proxy }}", retryAmplificationBelow: 1.3}

@@ -10,7 +10,7 @@ spec:
     master: redis-1                       # one of its parts: `raftchaos proxy list`
   description: Does the service survive the death of a master of Redis Cluster?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: one master is gone
       durationSeconds: 4

@@ -8,7 +8,7 @@ spec:
     proxy: redis                          # to the primary
   description: Does the service survive a failover of Redis?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: the primary is gone
       durationSeconds: 10

@@ -8,7 +8,7 @@ spec:
     proxy: payments                       # to the service that fails
   description: Do clients react to errors with a storm of retries?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: half of the requests fail
       scenario: http_error

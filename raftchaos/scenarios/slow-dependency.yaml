@@ -7,11 +7,10 @@ spec:
     url: "http://shop.example/"           # your service
   description: How slow may a dependency become before the service fails?
   steadyState:
-    - name: the shop answers in time
+    - name: the service answers in time
       type: http
       parameters: {url: "{{ url }}"}
-      expect: {belowMs: 2000}
-      timeoutSeconds: 3
+      timeoutSeconds: baseline      # twice the usual response time, plus one second
   steps:
     - name: slower and slower
       scenario: latency

@@ -9,7 +9,7 @@ spec:
   description: Do two halves of a cluster both believe that they lead?
   targetNodes: {count: 1}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: cut off
       scenario: partition

@@ -6,10 +6,18 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the model
+    ending: ""                            # a regular expression that only a complete answer or your fallback matches
     seconds: 30                           # of each step
   description: Does the service distinguish a truncated response from a complete one?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - name: answers are complete
+      type: http
+      parameters: {url: "{{ url }}"}
+      expect:
+        body:
+          matches: "{{ ending or '.' }}"
+          complete: "{{ not ending }}"    # without an expression, the responses before the fault must show the ending
+      timeoutSeconds: baseline
   steps:
     - name: the connection breaks within an event
       scenario: http_abort

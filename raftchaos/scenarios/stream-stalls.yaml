@@ -9,7 +9,7 @@ spec:
     seconds: 60                           # of each step
   description: Does the service notice a stalled stream?
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: nothing after the third event
       scenario: http_abort

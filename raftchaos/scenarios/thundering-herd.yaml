@@ -7,9 +7,10 @@ spec:
     url: "http://shop.example/"           # your service
   description: Does the service survive the rush when it comes back?
   steadyState:
-    - name: the shop answers
+    - name: the service answers
       type: http
       parameters: {url: "{{ url }}"}
+      timeoutSeconds: baseline
       during: [before, after]       # meanwhile it is gone
   recoverWithinSeconds: 30
   steps:

@@ -9,7 +9,7 @@ spec:
   description: Does the service survive the loss of a zone?
   targetNodes: {selector: {zone: "{{ zone }}"}}
   steadyState:
-    - {name: the shop answers, type: http, parameters: {url: "{{ url }}"}}
+    - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   recoverWithinSeconds: 60
   steps:
     - name: the zone is gone

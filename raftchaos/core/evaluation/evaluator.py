@@ -36,7 +36,7 @@ from msgspec.structs import replace
 from raftchaos.core.evaluation.assertions import AssertionEvaluator
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
-from raftchaos.core.evaluation.probe_series import ProbeSeries, series_for
+from raftchaos.core.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
 from raftchaos.core.evaluation.reach import ReachEvaluator, ReachResult
 from raftchaos.core.evaluation.recovery import (
     CONFIRMATION_SECONDS,
@@ -81,7 +81,7 @@ from raftchaos.model.reasons.steady_state import (
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsUnderFaults
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedProbe
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
@@ -195,16 +195,15 @@ class _TaskMonitor:
 
     def __init__(self, task: Task) -> None:
         orchestration = task.orchestration
-        allowed_error_shares = {
+        self._allowed_error_shares = {
             assertion.subject: 1 - assertion.threshold
             for assertion in orchestration.assertions
             if assertion.kind is AssertionKind.HOLDS
         }
         # The traffic probes divide the significance level among them (Bonferroni correction).
-        alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
+        self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
         self.probe_series: list[ProbeSeries] = [
-            series_for(probe, partial(objectives_for, probe, allowed_error_shares.get(probe.name), alpha))
-            for probe in orchestration.steady_state
+            series_for(probe, self._objective_factory(probe)) for probe in task.probes
         ]
         self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
         self.baselines = BaselineCollector(orchestration)
@@ -215,6 +214,15 @@ class _TaskMonitor:
         self.parallel_windows: list[FaultWindow] = []
         self.last_healthy_ms = 0
         """The last time at which the service was healthy while no fault was active."""
+
+    def _objective_factory(self, probe: ResolvedProbe) -> ObjectiveFactory:
+        return partial(objectives_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
+
+    def adopt_timeouts(self, task: Task) -> None:
+        """Evaluate later windows with the timeouts that the task's probes have derived from the baseline."""
+        for series, probe in zip(self.probe_series, task.probes, strict=True):
+            if probe.timeout_seconds != series.probe.timeout_seconds:
+                series.replace_probe(probe, self._objective_factory(probe))
 
     def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
         """Pass a sample to the parts of the evaluation that use it."""
@@ -379,6 +387,7 @@ class SteadyStateEvaluator(Evaluator):
             runs = runs_by_task[task_id]
             if task.status is TaskStatus.PAUSED:
                 monitor.assertions.on_pause(now_ms)
+            monitor.adopt_timeouts(task)
             monitor.phase_and_start = current_phase(task, runs)
             monitor.first_fault_ms = min((run.active_ms for run in runs if run.active_ms), default=MAX_INT64)
             monitor.one_shot_window = window_since_one_shot(task, runs)

@@ -118,6 +118,11 @@ class ProbeSeries(ABC):
             and now_ms - window.end_ms < 1000 * self.probe.timeout_seconds + _AGGREGATION_DELAY_MS
         )
 
+    def replace_probe(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
+        """Continue with a changed version of the probe. Objectives that exist already are not affected."""
+        self.probe = probe
+        self._new_objectives = new_objectives
+
     def set_phase(self, phase_start_ms: int, first_fault_ms: int) -> None:
         """Base the current health on the time since `phase_start_ms`, and end the baseline at the first fault."""
         self._first_fault_ms = first_fault_ms
@@ -249,7 +254,10 @@ class PolledSeries(ProbeSeries):
         """For each node, how many times in a row the probe could not be run, and the latest cause."""
         self._last_assigned_ms = 0
         """The last time at which any node was assigned to the probe."""
-        self._slow_response_ms = int(probe.expect.get("belowMs") or 1000 * probe.timeout_seconds)
+
+    @property
+    def _slow_response_ms(self) -> int:
+        return int(self.probe.expect.get("belowMs") or 1000 * self.probe.timeout_seconds)
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         total, bad = sample.counts[0]

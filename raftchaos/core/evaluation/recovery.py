@@ -176,6 +176,6 @@ def slowest_probe_seconds(task: Task) -> float:
     """Return the time that the slowest probe needs to determine its status, even if the service never responds."""
     durations = (
         max(MIN_HEALTHY_STREAK, probe.success_threshold) * probe.interval_seconds + 2 * probe.timeout_seconds
-        for probe in task.orchestration.steady_state
+        for probe in task.probes
     )
     return max(durations, default=0.0)

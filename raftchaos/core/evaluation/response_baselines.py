@@ -13,19 +13,29 @@ A baseline therefore never contains a response under the task's faults, and outl
 from __future__ import annotations
 
 from dataclasses import dataclass
+from heapq import nlargest
 from typing import Final
 
 from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.slo import SloStatus
 from raftchaos.model.reasons.observations import NoResponseBaseline, NotProbedYet
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedOrchestration
-from raftchaos.model.state.response_shapes import ResponseBaseline, TaskBaselines, merge_baselines
+from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedOrchestration, ResolvedProbe
+from raftchaos.model.state.response_shapes import (
+    MAX_DERIVED_TIMEOUT_SECONDS,
+    ResponseBaseline,
+    TaskBaselines,
+    merge_baselines,
+)
 
 _MIN_GOOD_RESPONSES: Final = 5
 """The number of good responses that a load needs before the first fault. A probe needs as many to count as healthy."""
 _MAX_COLLECTION_SECONDS: Final = 10
 """A load with a low rate needs only as many good responses as it sends requests in this time, and at least one."""
+_TIMEOUT_FACTOR: Final = 2
+"""A timeout that is derived from the baseline leaves time to repeat all the work of a request once."""
+_TIMEOUT_MARGIN_SECONDS: Final = 1.0
+"""The time added to a derived timeout. A fast service thus gets about the default timeout of a probe."""
 _FAILING_LOAD_TIMEOUT_MS: Final = 15_000
 """The time after which a load without any good response ends the task.
 
@@ -45,12 +55,16 @@ class _Responses:
     first_failure_ms: int | None = None
     last_failure_ms: int = 0
     last_failure: ProbeFailure | None = None
+    slowest_ms: tuple[int, ...] = ()
+    """The two longest times of a good response, the longest first."""
 
     def add(self, sample: ProbeSample) -> None:
         """Count the responses of a sample, and merge their shapes."""
         total, bad = sample.counts[0]
         self.samples += 1
         self.good += total - bad
+        if total > bad:
+            self.slowest_ms = tuple(nlargest(2, (*self.slowest_ms, sample.duration_ms)))
         if bad or sample.failure:
             self.first_failure_ms = min(sample.at_ms, self.first_failure_ms or sample.at_ms)
             self.last_failure_ms = max(sample.at_ms, self.last_failure_ms)
@@ -91,10 +105,24 @@ class BaselineCollector:
         return statuses
 
     def baselines(self) -> TaskBaselines | None:
-        """Return the baselines so far, or None if there has been no good HTTP response."""
+        """Return the baselines so far, or None if there has been no response from which to learn."""
         probes = tuple(responses.shapes for responses in self._probes)
         loads = tuple(responses.shapes for responses in self._loads)
-        return TaskBaselines(probes, loads) if any(probes) or any(loads) else None
+        timeouts = {
+            probe.name: _derive_timeout(probe, responses.slowest_ms)
+            for probe, responses in zip(self._orchestration.steady_state, self._probes, strict=True)
+            if probe.derives_timeout and responses.slowest_ms
+        }
+        return TaskBaselines(probes, loads, timeouts) if any(probes) or any(loads) or timeouts else None
+
+
+def _derive_timeout(probe: ResolvedProbe, slowest_ms: tuple[int, ...]) -> float:
+    """Return a probe's timeout in seconds, given its longest response times before the first fault."""
+    # The very longest is left out if there are two, because it is often that of a cold cache.
+    usual_seconds = min(slowest_ms) / 1000
+    latency_limit_seconds: float = (probe.expect.get("belowMs") or 0) / 1000
+    seconds = round(_TIMEOUT_FACTOR * usual_seconds + _TIMEOUT_MARGIN_SECONDS, 1)
+    return min(max(seconds, latency_limit_seconds), MAX_DERIVED_TIMEOUT_SECONDS)
 
 
 def _load_status(load: ResolvedLoad, responses: _Responses) -> SloStatus | None:

@@ -37,7 +37,7 @@ from raftchaos.model.state.resolved import (
     ResolvedOrchestration,
     ResolvedProbe,
 )
-from raftchaos.model.state.response_shapes import MAX_SHAPE_BYTES
+from raftchaos.model.state.response_shapes import DERIVED_TIMEOUT_BYTES, MAX_SHAPE_BYTES
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.schedules import Schedule
 from raftchaos.model.state.statuses import CoordinationMode
@@ -169,7 +169,8 @@ def check_freezes(state: ClusterState, wall_ms: int) -> CommandResult | None:
 def max_baseline_bytes(orchestration: ResolvedOrchestration) -> int:
     """Return the worst-case size of the shapes of the responses to an experiment's HTTP probes and loads."""
     senders: tuple[ResolvedProbe | ResolvedLoad, ...] = (*orchestration.steady_state, *orchestration.load)
-    return MAX_SHAPE_BYTES * sum(sender.http_request_count for sender in senders)
+    timeout_bytes = DERIVED_TIMEOUT_BYTES * sum(probe.derives_timeout for probe in orchestration.steady_state)
+    return timeout_bytes + MAX_SHAPE_BYTES * sum(sender.http_request_count for sender in senders)
 
 
 def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:

@@ -141,6 +141,11 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return f"{failure.error}; {_SIMPLIFY_ADVICE}"
         case probe_failures.BodyPartlySearched():
             return f"{_describe(failure.mismatch)}, but only the first {failure.limit_bytes:,} bytes were read"
+        case probe_failures.CompletenessUnknown():
+            return (
+                "the response does not show whether it is complete; instead of `complete`, set `matches` to a "
+                "regular expression for complete answers and fallbacks (in stream-cut: --set ending=REGEX)"
+            )
         case probe_failures.JsonBodyTooLarge():
             return f"the body is too large for jsonPath (more than {failure.limit_bytes:,} bytes)"
         case probe_failures.MonitoringUnreachable():

@@ -94,7 +94,10 @@ class Probe(SpecModel):
         float, Meta(ge=0.1, le=3600), "How often the probe runs, in seconds, 0.1 to 3600; default 1."
     ] = 1.0
     timeout_seconds: Annotated[
-        float, Meta(gt=0, le=60), "How long to wait for a response, in seconds, above 0, at most 60; default 1."
+        Annotated[float, Meta(gt=0, le=60)] | Literal["baseline"],
+        ErrorMessage("a number above 0 and at most 60, or baseline"),
+        "How long to wait for a response, in seconds, above 0, at most 60; default 1. With `baseline`, the limit is "
+        "twice the response time before the first fault, plus one second.",
     ] = 1.0
     hiccup_seconds: Annotated[
         int,

@@ -468,6 +468,10 @@ class BodyPartlySearched(MeasurementFailure, frozen=True, tag="bodyPartlySearche
     limit_bytes: Count
 
 
+class CompletenessUnknown(MeasurementFailure, frozen=True, tag="completenessUnknown"):
+    """A body must be complete, but the baseline does not show how to recognize that."""
+
+
 class JsonBodyTooLarge(MeasurementFailure, frozen=True, tag="jsonBodyTooLarge"):
     """The body is too large to evaluate a JSONPath on it."""
 
@@ -621,6 +625,7 @@ SessionFailure = (
     | EvaluationTimeout
     | PatternTooExpensive
     | BodyPartlySearched
+    | CompletenessUnknown
     | JsonBodyTooLarge
 )
 """A reason why an HTTP request could not be sent, or why its response could not be evaluated."""
@@ -716,6 +721,7 @@ ProbeFailure = (
     | EvaluationTimeout
     | PatternTooExpensive
     | BodyPartlySearched
+    | CompletenessUnknown
     | JsonBodyTooLarge
     | MonitoringUnreachable
     | MonitoringResponseTooLarge

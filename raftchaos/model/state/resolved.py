@@ -289,6 +289,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """The nodes that run the probe."""
     interval_seconds: Annotated[float, Meta(gt=0, le=3600)] = 1.0
     timeout_seconds: Annotated[float, Meta(gt=0, le=60.0)] = 1.0
+    derives_timeout: bool = False
+    """Whether `timeout_seconds` applies only before the first fault, and is then derived from the response times."""
     hiccup_seconds: Annotated[int, Meta(ge=0, le=600)] = DEFAULT_HICCUP_SECONDS
     """The length of the longest burst of failures that is tolerated."""
     failure_threshold: Annotated[int, Meta(ge=1, le=100)] = 3

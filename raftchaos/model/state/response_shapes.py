@@ -10,7 +10,7 @@ no identifiers, query strings or text of a body.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from itertools import zip_longest
 from typing import Annotated, Final
 
@@ -28,6 +28,10 @@ WILDCARD: Final = "*"
 """The last character of a label that matches every label with the same beginning."""
 MAX_SHAPE_BYTES: Final = 768
 """An upper bound on the size of an encoded shape, including the overhead of `TaskBaselines`."""
+MAX_DERIVED_TIMEOUT_SECONDS: Final = 60.0
+"""The longest timeout that a probe can have."""
+DERIVED_TIMEOUT_BYTES: Final = 128 + 4 * limits.MAX_NAME_LENGTH
+"""An upper bound on the encoded size of `TaskBaselines` without shapes, for each entry of its `timeouts`."""
 _MAX_STATUSES: Final = 16
 """The number of statuses that a shape lists. A real endpoint uses two or three."""
 
@@ -104,6 +108,8 @@ class TaskBaselines(Record, frozen=True, omit_defaults=True):
 
     probes: tuple[ResponseBaseline, ...] = ()
     loads: tuple[ResponseBaseline, ...] = ()
+    timeouts: Mapping[str, Annotated[float, Meta(gt=0, le=MAX_DERIVED_TIMEOUT_SECONDS)]] = {}
+    """The timeout in seconds of each probe that derives it from its baseline, by the name of the probe."""
 
 
 def merge_baselines(first: ResponseBaseline, second: ResponseBaseline) -> ResponseBaseline:

@@ -7,11 +7,13 @@ the previous one. An *exploration* is an automatic search for faults that break 
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from raftchaos.model.explore.findings import ExplorationRecord
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, seed_of_name
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe, seed_of_name
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import Count, Record
@@ -124,6 +126,17 @@ class Task(Record, frozen=True):
         task is allowed to wait for the faults of other tasks to end.
         """
         return bool(self.services)
+
+    @property
+    def probes(self) -> tuple[ResolvedProbe, ...]:
+        """The probes of the experiment as they run now, with the timeouts that were derived from the baseline."""
+        if self.response_baselines is None or not self.response_baselines.timeouts:
+            return self.orchestration.steady_state
+        timeouts = self.response_baselines.timeouts
+        return tuple(
+            replace(probe, timeout_seconds=timeouts.get(probe.name, probe.timeout_seconds))
+            for probe in self.orchestration.steady_state
+        )
 
     @property
     def collects_baselines(self) -> bool:

@@ -38,6 +38,8 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
 _HOOK_RETRY_SECONDS: Final = 5.0
+# The timeout of a probe until one is derived from its baseline. A language model may need this long for an answer.
+_BASELINE_TIMEOUT_SECONDS: Final = 30.0
 # The extra time that a traffic probe needs, because real requests arrive unevenly.
 _TRAFFIC_MARGIN_SECONDS: Final = 5
 _BREAKER_SILENCE_SECONDS: Final = 5  # An open circuit breaker is recognized after this long without a request.
@@ -87,7 +89,8 @@ def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
         during=tuple(phase for phase in ProbePhase if phase in model.during),
         source_nodes=resolve_source_nodes(model.from_),
         interval_seconds=model.interval_seconds,
-        timeout_seconds=model.timeout_seconds,
+        timeout_seconds=_BASELINE_TIMEOUT_SECONDS if model.timeout_seconds == "baseline" else model.timeout_seconds,
+        derives_timeout=model.timeout_seconds == "baseline",
         hiccup_seconds=model.hiccup_seconds,
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,

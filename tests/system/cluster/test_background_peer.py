@@ -66,7 +66,7 @@ def laptop(tmp_path: Path) -> Iterator[Laptop]:
 
 def test_a_peer_starts_once_and_runs_until_the_printed_command_stops_it(laptop: Laptop) -> None:
     output = laptop.type(f"({RUN} --dry-run & {RUN} --wait; wait) 2>&1", code=0)
-    (kill_command,) = re.findall(r"to stop it: (kill \d+)", output)
+    (kill_command,) = re.findall(r"to end it: (kill \d+)", output)
     assert f"redis is at {laptop.settings['proxies'][0]['listen']}" in output
     (peer,) = re.findall(r"find it with (--peer \S+)", output)
     laptop.type(f"raftchaos status {peer}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, SampleSource, TaskSample
@@ -45,6 +46,22 @@ def test_the_shapes_from_all_nodes_are_stored_before_the_first_fault_and_never_c
     report(driver, LoadSource(0), good_responses(driver, 9, status=303))
     assert not driver.do(RecordBaselines(driver.term, "t", TaskBaselines()))["ok"]
     assert driver.state.tasks["t"].response_baselines == baselines
+
+
+@pytest.mark.parametrize(("response_ms", "timeout_seconds"), [(10, 1.0), (2000, 5.0)])
+def test_a_timeout_is_derived_from_the_baseline_without_its_slowest_response(
+    response_ms: int, timeout_seconds: float
+) -> None:
+    driver = StateMachineDriver()
+    probe = replace(PROBE, timeout_seconds=30.0, derives_timeout=True)
+    driver.accept("t", orchestration("parallel", steady_state=(probe, replace(PROBE, name="fixed"))))
+    duration_ms = 9000
+    while not driver.state.runs:
+        sample = replace(good_responses(driver, 1), duration_ms=duration_ms)
+        report(driver, ProbeSource(0), sample)
+        report(driver, ProbeSource(1), sample)
+        duration_ms = response_ms
+    assert [probe.timeout_seconds for probe in driver.state.tasks["t"].probes] == [timeout_seconds, 1.0]
 
 
 def test_a_load_without_a_good_response_prevents_the_faults() -> None:

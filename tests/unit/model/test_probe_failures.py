@@ -146,6 +146,11 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         'found "down", expected "up" in it, but only the first 1,024 bytes were read',
     ),
     (
+        probe_failures.CompletenessUnknown(),
+        "the response does not show whether it is complete; instead of `complete`, set `matches` to a "
+        "regular expression for complete answers and fallbacks (in stream-cut: --set ending=REGEX)",
+    ),
+    (
         probe_failures.JsonBodyTooLarge(1024),
         "the body is too large for jsonPath (more than 1,024 bytes)",
     ),

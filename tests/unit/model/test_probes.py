@@ -60,7 +60,7 @@ def test_every_field_reaches_the_resolved_probe() -> None:
             "errorShareBelow": 0.1,
             "status": ["2xx", 404],
             "belowMs": 300.0,
-            "body": {"jsonPath": "$.up", "equals": True},
+            "body": {"jsonPath": "$.up", "equals": True, "complete": True},
         },
         "during": ["after", "before"],
         "from": {"selector": {"zone": "a"}},

@@ -13,6 +13,7 @@ from raftchaos import limits
 from raftchaos.model.http_requests import BodyExpected, ResponseExpected
 from raftchaos.model.state import response_shapes
 from raftchaos.model.state.probe_failures import (
+    CompletenessUnknown,
     ErrorInResponse,
     IncompleteBody,
     MediaTypeChanged,
@@ -21,6 +22,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
 )
 from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
+from raftchaos.probes.base import ProbeUnavailableError
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.response_shape import shape_of
@@ -201,3 +203,18 @@ def test_a_shape_stays_small() -> None:
         len(pack(TaskBaselines((largest, *[()] * limits.MAX_PROBES), ((),) * limits.MAX_LOADS)))
         <= response_shapes.MAX_SHAPE_BYTES
     )
+
+
+@pytest.mark.parametrize("before", [[data({"answer": ANSWER})], [page("One answer."), page("Another answer.")]])
+def test_a_body_that_must_be_complete_does_not_pass_without_evidence(before: list[HttpResponse]) -> None:
+    with pytest.raises(ProbeUnavailableError) as caught:
+        compare(before, before[0], ResponseExpected(body=BodyExpected(complete=True)))
+    assert caught.value.failure == CompletenessUnknown()
+    assert compare(before, before[0], ResponseExpected(body=BodyExpected(matches="answer"))) is None
+
+
+def test_a_constant_text_or_a_final_event_shows_whether_a_body_is_complete() -> None:
+    expected = ResponseExpected(body=BodyExpected(complete=True))
+    assert compare([page(ANSWER)], page("Please ask again"), expected) is None
+    assert compare([page(ANSWER)], page("Do not delete"), expected) == IncompleteBody("prefix")
+    assert compare([events(START, DELTA, STOP)], events(START, STOP), expected) is None
