@@ -183,12 +183,9 @@ spec:
                       minimum: 0.1
                       maximum: 3600
                     timeoutSeconds:
-                      description: How long to wait for a response, in seconds, above 0, at most 60; default 1.
-                      type: number
-                      default: 1.0
-                      maximum: 60
-                      minimum: 0
-                      exclusiveMinimum: true
+                      description: How long to wait for a response, in seconds, above 0, at most 60; default 1. With `baseline`,
+                        the limit is twice the response time before the first fault, plus one second.
+                      x-kubernetes-preserve-unknown-fields: true
                     hiccupSeconds:
                       description: Longest burst of failures that is tolerated, in seconds, 0 to 600; default 5. A lower value
                         detects an unhealthy service sooner, but aborts more tasks whose service is healthy.
@@ -379,6 +376,12 @@ spec:
                                   equals:
                                     description: 'Expected value at jsonPath: a string, a number, true or false.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                  complete:
+                                    description: Whether the baseline must show that no part of the answer is missing; default
+                                      false. It can if the responses before the first fault were streams with a final event,
+                                      or always the same plain text. Otherwise the verdict is inconclusive.
+                                    type: boolean
+                                    default: false
                     sequence:
                       description: Requests that are sent one after the other, with cookies, instead of a single request.
                         `url` is then only the scheme, host and port.
@@ -489,6 +492,12 @@ spec:
                                   equals:
                                     description: 'Expected value at jsonPath: a string, a number, true or false.'
                                     x-kubernetes-preserve-unknown-fields: true
+                                  complete:
+                                    description: Whether the baseline must show that no part of the answer is missing; default
+                                      false. It can if the responses before the first fault were streams with a final event,
+                                      or always the same plain text. Otherwise the verdict is inconclusive.
+                                    type: boolean
+                                    default: false
                     sessionSeconds:
                       description: Time for which a login must stay valid, in seconds. The login is repeated shortly before
                         this time is over and never earlier, so a session that the service loses keeps failing. If omitted,
@@ -543,6 +552,12 @@ spec:
                             equals:
                               description: 'Expected value at jsonPath: a string, a number, true or false.'
                               x-kubernetes-preserve-unknown-fields: true
+                            complete:
+                              description: Whether the baseline must show that no part of the answer is missing; default false.
+                                It can if the responses before the first fault were streams with a final event, or always
+                                the same plain text. Otherwise the verdict is inconclusive.
+                              type: boolean
+                              default: false
                     caFile:
                       description: File on the sending node with the trusted certificates (PEM), instead of the system's.
                       type: string
@@ -681,6 +696,12 @@ spec:
                                       equals:
                                         description: 'Expected value at jsonPath: a string, a number, true or false.'
                                         x-kubernetes-preserve-unknown-fields: true
+                                      complete:
+                                        description: Whether the baseline must show that no part of the answer is missing;
+                                          default false. It can if the responses before the first fault were streams with
+                                          a final event, or always the same plain text. Otherwise the verdict is inconclusive.
+                                        type: boolean
+                                        default: false
                         missingStatus:
                           description: 'If `read` contains `{record}`: the status with which the service says that a record
                             does not exist, or a list; if omitted, 404 and 410.'
