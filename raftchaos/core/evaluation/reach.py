@@ -179,8 +179,11 @@ class ReachEvaluator:
             for assertion in task.orchestration.assertions
             if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
         }
+        analyzed_proxies = list(dict.fromkeys(proxy for _, proxy in calls))[:_MAX_ANALYZED_PROXIES]
         reached_proxies |= {
-            proxy for proxy in set(faulted_proxies) if self._is_used_jointly(proxy, calls, task, nodes, fault_free)
+            proxy
+            for proxy in analyzed_proxies
+            if proxy in faulted_proxies and self._is_used_jointly(proxy, calls, task, nodes, fault_free)
         }
         findings = [
             self._reach_of(steps[index], fault, proxies, calls, [run for run in active_runs if run.id.step == index])
