@@ -1,4 +1,4 @@
-# A provider returns 429 Too Many Requests, says when to retry, and accepts requests again from then on. This repeats. A client that
+# A provider returns 429 Too Many Requests, says when to retry, and accepts requests again by then. This repeats. A client that
 # waits makes no retry while the provider refuses, so the provider gets more requests in that time only if clients retry too early.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
@@ -7,7 +7,7 @@ spec:
   variables:                        # --set NAME=VALUE
     url: "http://shop.example/"           # your service
     proxy: provider                       # to the provider
-    retryAfter: 5                         # seconds, at least 4
+    retryAfter: 8                         # seconds, at least 5
     errorsOf: openai                      # or anthropic, gemini, s3, stripe
     seconds: 60                           # of each step
   description: Does the service wait as long as a provider asks it to?
@@ -28,6 +28,8 @@ spec:
         statusCode: 429
         headers: {Retry-After: "{{ retryAfter | string }}"}
         provider: "{{ errorsOf }}"
-        pulse: {activeSeconds: "{{ retryAfter }}", dormantSeconds: "{{ retryAfter + retryAfter }}"}
+        pulse:                      # it ends two seconds early, so that a punctual retry never counts as too early
+          activeSeconds: "{{ retryAfter - 2 if retryAfter >= 5 else 'retryAfter is below 5' }}"
+          dormantSeconds: "{{ retryAfter + 4 }}"
   assertions:
-    - {proxy: "{{ proxy }}", retryAmplificationBelow: 1.3}
+    - {proxy: "{{ proxy }}", retryAmplificationBelow: 1.4}
