@@ -95,6 +95,9 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
     """Return what the user should correct if the task was inconclusive."""
     category = view.reason_category if view.verdict == Verdict.INCONCLUSIVE else None
     if category is ReasonCategory.NO_EVIDENCE:
+        coverages = (coverage for step in view.steps for run in step.runs for coverage in run.coverage)
+        if any(coverage.could_not_be_affected for coverage in coverages):
+            return []  # The verdict already says what escaped the fault.
         with contextlib.suppress(RaftchaosError):
             # A service that connects on demand looks the same whether it bypasses the proxy or the page needs no call.
             if warnings := await unused_proxy_warnings(client, view):

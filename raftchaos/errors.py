@@ -268,11 +268,23 @@ class ApiServerFailed(RaftchaosError):
     )
 
     def __init__(
-        self, message: str, status: int = 0, *, hint: Hint | None = None, details: Mapping[str, Any] | None = None
+        self,
+        message: str,
+        status: int = 0,
+        *,
+        causes: tuple[str, ...] = (),
+        hint: Hint | None = None,
+        details: Mapping[str, Any] | None = None,
     ) -> None:
-        """Create the error with the HTTP status of the response, or with 0 if there was no response."""
+        """Create the error.
+
+        Args:
+            status: The HTTP status of the response, or 0 if there was no response.
+            causes: The messages in the response's `details.causes`.
+        """
         super().__init__(message, hint=hint, details=details)
         self.status = status
+        self.causes = causes
 
 
 def error_classes_by_code() -> dict[str, type[RaftchaosError]]:

@@ -79,6 +79,17 @@ def consent_annotation(resource: Json, default: str = "") -> str:
     return str((resource["metadata"].get("annotations") or {}).get(CONSENT_ANNOTATION, default))
 
 
+def is_pod_ready(pod: Json) -> bool:
+    """Return whether a pod receives the traffic of its services.
+
+    A pod that is being deleted leaves the endpoints at once, although it keeps the condition `Ready` until it stops or
+    its readiness probe fails.
+    """
+    conditions = pod.get("status", {}).get("conditions", ())
+    has_condition = any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
+    return has_condition and "deletionTimestamp" not in pod["metadata"]
+
+
 def controller_of(metadata: Json) -> tuple[str, str]:
     """Return the kind and name of the controller that owns and recreates a resource, or two empty strings."""
     owners = (owner for owner in metadata.get("ownerReferences", []) if owner.get("controller"))
@@ -120,10 +131,12 @@ def describe_denial(user: str, namespace: str) -> str:
 def error_from_response(status: int, data: bytes) -> ApiServerFailed:
     """Return the error for a response with a failure status."""
     try:
-        message = json.loads(data)["message"]
-    except (ValueError, TypeError, KeyError):
-        message = f"HTTP status {status}"
-    return ApiServerFailed(f"the API server: {message}", status)
+        failure = json.loads(data)
+        message = failure["message"]
+        causes = tuple(str(cause.get("message", "")) for cause in (failure.get("details") or {}).get("causes") or ())
+    except (ValueError, TypeError, KeyError, AttributeError):
+        return ApiServerFailed(f"the API server: HTTP status {status}", status)
+    return ApiServerFailed(f"the API server: {message}", status, causes=causes)
 
 
 def parse_json_object(data: bytes) -> Json:

@@ -86,7 +86,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
       raftchaos fault list --node node-2
     """
     active_faults, errors_by_node = call_peer(peers, lambda client: _fetch_active_faults(client, nodes))
-    columns = ["node", "run", "fault", "target", "set by", "journal", "mark", "touched"]
+    columns = ["node", "run", "fault", "target", "set by", "journal", "mark", "affected"]
     rows = table(*columns, no_wrap=["node", "fault", "set by", "mark"])
     for node, fault in active_faults:
         cells = map(escape, (node, fault.run, fault.fault, fault.target, fault.origin))

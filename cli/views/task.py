@@ -2,7 +2,7 @@
 
 A *task* is a submitted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated health check of
 the service. An *exploration* is a task that searches for *weak spots*, the smallest sets of faults that break the
-service. The *touched* count of a fault is the number of requests, bytes or other units that it affected.
+service. The *coverage* of a fault counts the requests, bytes or other units that it affected or left alone.
 
 A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
 """
@@ -10,11 +10,12 @@ A *part* is a line of markup or a table. A function that returns parts returns a
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
 from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, typical_causes
+from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import (
     FINAL_TASK_STATUSES,
@@ -98,10 +99,13 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
     heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(view.status)}"
     if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
         heading += f" ({escape(activity)})"
-    numeric_columns = ["iteration", "attempt", "seconds", "touched"]
+    numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))
     has_reasons = any(run.reason for _, run in runs_of(view))
+    coverages = [coverage for _, run in runs_of(view) for coverage in _coverages(run)]
+    has_unmatched = any(coverage.not_matched for coverage in coverages)
+    has_misses = any(coverage.could_not_be_affected for coverage in coverages)
     columns = [
         *(["iteration"] if has_iterations else []),
         "step",
@@ -110,7 +114,9 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         *(["attempt"] if has_retries else []),
         "status",
         "seconds",
-        "touched",
+        "affected",
+        *(["not matched"] if has_unmatched else []),
+        *(["could not be affected"] if has_misses else []),
         *(["effect"] if verbose else []),
         *(["reason"] if has_reasons else []),
     ]
@@ -124,7 +130,9 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
             *([str(run.attempt)] if has_retries else []),
             colorize(run.status),
             format_active_seconds(run, step.duration_seconds),
-            format_touched(run) or "-",
+            format_affected(run) or "-",
+            *([_format_per_fault(coverage.not_matched for coverage in _coverages(run))] if has_unmatched else []),
+            *([_format_per_fault(coverage.missed_count for coverage in _coverages(run))] if has_misses else []),
             *([escape(format_counters(run))] if verbose else []),
             *([escape(explain_run_reason(run.reason))] if has_reasons else []),
         )
@@ -275,13 +283,21 @@ def format_fault_types(step: StepDefinition) -> str:
     return ", ".join(fault.type for fault in step.faults) or step.scenario
 
 
-def format_touched(run: RunView) -> str:
-    """Format the touched count of each fault of a run, such as `120, 65536` for two faults. Units vary by fault."""
-    return ", ".join(str(int(effect.get(TOUCHED_COUNTER, 0))) for effect in run.effects)
+def _coverages(run: RunView) -> list[Coverage]:
+    return [Coverage.from_effect(effect) for effect in run.effects]
+
+
+def _format_per_fault(counts: Iterable[int]) -> str:
+    return ", ".join(map(str, counts))
+
+
+def format_affected(run: RunView) -> str:
+    """Format how much each fault of a run affected, such as `120, 65536` for two faults. Units vary by fault."""
+    return _format_per_fault(coverage.affected for coverage in _coverages(run))
 
 
 def format_counters(run: RunView) -> str:
-    """Format each fault's counters except the touched count, such as `requests 120, bytes 4096; bytes 4096`."""
+    """Format each fault's counters except `touched`, such as `requests 120, bytes 4096; bytes 4096`."""
     per_fault = (
         ", ".join(f"{key} {int(value)}" for key, value in effect.items() if key != TOUCHED_COUNTER)
         for effect in run.effects

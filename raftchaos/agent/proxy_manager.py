@@ -110,6 +110,11 @@ class ProxyManager:
         """Return the names of the proxies whose certificates this peer generates."""
         return frozenset(name for name, config in self._configs.items() if config.certificate == AUTO_CERTIFICATE)
 
+    def route(self, name: str) -> tuple[str, str] | None:
+        """Return a proxy's listen address and upstream, or None if it is a server proxy or does not exist."""
+        config = self._configs.get(name)
+        return None if config is None else (config.listen, config.upstream)
+
     def matches(self, name: str, listen: str, upstream: str) -> bool:
         """Return whether the proxy exists with these addresses. `listen` may be the actual or the requested address."""
         config = self._configs.get(name)

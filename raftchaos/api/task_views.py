@@ -45,6 +45,7 @@ from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.redaction import fault_view, redact_exploration, redact_findings
 from raftchaos.model.schema.errors import closest_match
+from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
 from raftchaos.model.state.runs import Run, RunStatus
 from raftchaos.model.state.tasks import Task
@@ -358,4 +359,5 @@ def _run_view(run: Run) -> RunView:
         reason=run.reason,
         effects=run.effects,
         why=explain_run_reason(run.reason),
+        coverage=tuple(map(Coverage.from_effect, run.effects)),
     )

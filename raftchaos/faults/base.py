@@ -14,7 +14,7 @@ A *peer* is the raftchaos daemon on a node. It consists of a main process and ch
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -50,6 +50,8 @@ class NodeContext:
     """The proxies that relay TLS without terminating it, and therefore cannot see requests."""
     pods: tuple[Pod, ...] = ()
     """The targeted pods on this node. If there are none, the fault applies to the node itself."""
+    protected_namespaces: tuple[str, ...] = ()
+    """The Kubernetes namespaces whose pods the experiment must not affect."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,8 @@ class Host:
     """Returns the proxies that terminate TLS with certificates issued by this peer."""
     upstream_cluster_proxies: Callable[[], Mapping[str, tuple[str, ...]]] = dict
     """Returns a mapping from each proxy whose upstream is a cluster to the proxies for that cluster's servers."""
+    proxy_route: Callable[[str], tuple[str, str] | None] = lambda name: None
+    """Returns the listen address and the upstream of a proxy, or None unless the proxy was configured with both."""
     meter: Meter = field(default_factory=Meter)
     kubernetes_node: str = ""
     """The name of the Kubernetes node on which this peer runs, or "" outside of Kubernetes."""
@@ -209,8 +213,9 @@ class Fault(Protocol):
     async def revert(self, key: str, target: str) -> dict[str, int]:
         """Revert the fault on one target, and return its effect counters since the last `inject`.
 
-        The counter `touched` says how many things (such as packets or processes) the fault affected. This method is
-        idempotent, and succeeds if the target no longer exists. A one-shot fault only returns its counters.
+        The counter `touched` says how many things (such as packets or processes) the fault affected, and
+        `raftchaos.model.state.coverage` explains the other counters. This method is idempotent, and succeeds if the
+        target no longer exists. A one-shot fault only returns its counters.
 
         Raises:
             RaftchaosError: If the fault is still active.
@@ -239,6 +244,13 @@ class Fault(Protocol):
 
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return the effect counters of an active injection."""
+        ...
+
+    def miss_sources(self, key: str, target: str) -> Sequence[str]:
+        """Return phrases that name what kept a reverted injection from its target, such as a disruption budget.
+
+        The most important phrase comes first, because the text may be truncated.
+        """
         ...
 
     async def has_targets_down(self, key: str) -> bool:
@@ -331,6 +343,10 @@ class CatalogueFault(Generic[P]):
     async def effects(self, key: str, target: str) -> dict[str, int]:
         """Return no counters: by default, they are known only after the revert."""
         return {}
+
+    def miss_sources(self, key: str, target: str) -> Sequence[str]:
+        """Return no phrases: by default, the counters say everything about a miss."""
+        return ()
 
     async def has_targets_down(self, key: str) -> bool:
         """Return False: by default, a fault does not terminate its targets."""

@@ -16,6 +16,7 @@ from typing import Any, Final, get_args
 
 from raftchaos.model.faults.base import TIMING_PARAMETERS, Every, FaultType, Pulse, Symptom
 from raftchaos.model.schema.base import FieldInfo, SpecModel, document_fields, find_nested_model
+from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER
 
 PAGE_HEADER: Final = """# The faults
 
@@ -37,48 +38,17 @@ REPETITION_PARAMETERS: Final[tuple[tuple[str, str, Any], ...]] = (
 
 
 _SKIPPED_PROTOCOLS: Final = {
-    "skipped_tls": "TLS",
-    "skipped_http2": "HTTP/2",
-    "skipped_websock": "WebSocket",
-    "skipped_redis": "Redis' protocol",
-    "skipped_kafka": "Kafka's protocol",
-    "skipped_mysql": "MySQL's protocol",
-    "skipped_postgresql": "PostgreSQL's protocol",
-    "skipped_not_http": "non-HTTP traffic",
+    OTHER_PROTOCOL_COUNTERS["websocket"]: "WebSocket",
+    OTHER_PROTOCOL_COUNTERS["redis"]: "Redis' protocol",
+    OTHER_PROTOCOL_COUNTERS["kafka"]: "Kafka's protocol",
+    OTHER_PROTOCOL_COUNTERS["mysql"]: "MySQL's protocol",
+    OTHER_PROTOCOL_COUNTERS["postgresql"]: "PostgreSQL's protocol",
+    NOT_HTTP_COUNTER: "non-HTTP traffic",
 }
-"""The counters of connections that an HTTP fault had to skip, each with the protocol of those connections."""
+"""The counters of connections that use a different protocol than the fault, each with the name of that protocol."""
 
-_UNAFFECTED_REASONS: Final = {
-    "unmatched": "not matched",
-    "control": "not in the sample",
-    "passed": "let through",
-    "unchanged": "in a form that parsers interpret differently",
-}
-"""The counters of traffic that a fault saw but did not affect, each with a phrase that says why."""
-
-_UNPARSED_REQUEST_CAUSES: Final = {
-    "unfollowed_size": "a message with an ambiguous length",
-    "unfollowed_lines": "a message with ambiguous line breaks",
-    "unfollowed_long": "a header section that is too long",
-    "unfollowed_other": "bytes that are not HTTP",
-}
-"""The counters of HTTP requests that were relayed without parsing.
-
-Each counter maps to a description of the input that made the parser give up on the connection.
-"""
-
-
-_UNREADABLE_CONNECTION_CAUSES: Final = {
-    "unread_tls": "with TLS (add the proxy with --tls refuse, or with --tls starttls and a certificate)",
-    "unread_compressed": "with compression (turn it off in the client)",
-    "unread_pinned": "whose client refused the certificate of the proxy",
-    "unread_other": "with bytes that the proxy does not understand",
-}
-"""The counters of connections that a protocol-specific fault could not read, each with the cause.
-
-The clients of these connections may have sent requests that the fault should have rejected. The counter
-`unread_subscribed` is not listed, because it counts subscribers, which only receive messages.
-"""
+_UNAFFECTED_REASONS: Final = {UNMATCHED_COUNTER: "not matched", "control": "not in the sample", "passed": "let through"}
+"""The counters of traffic that a fault left alone on purpose, each with a phrase that says why."""
 
 _DEFAULT_CLAUSE: Final = re.compile(r"[;,] default:? (?:[^.;]|\.(?=\d))+")
 """The part of a field's description that gives its default, such as "; default 0.5"."""
@@ -106,7 +76,7 @@ def sort_by_symptom(faults: Iterable[FaultType]) -> list[FaultType]:
 
 
 def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str, int]) -> str:
-    """Return a sentence that explains why a fault changed nothing.
+    """Return a sentence that explains why a fault changed nothing, although no part of its target escaped it.
 
     Args:
         fault: The fault's type, or None if a plug-in provides the fault.
@@ -114,16 +84,9 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
         effect: The fault's counters.
     """
     target_text = target.replace(":", " ", 1)
-    if describe_unreadable_connections(effect):
-        return describe_missed_traffic(effect)
     for counter, protocol in _SKIPPED_PROTOCOLS.items():
         if fault is not None and effect.get(counter):
             return explain_protocol_mismatch(protocol, fault.type, target_text)
-    if missed_traffic_sentence := describe_missed_traffic(effect):
-        return missed_traffic_sentence
-    # This counter is set if a target process ignored the fault's signal.
-    if effect.get("ignored"):
-        return f"{target_text} ignores the signal, or does not accept it"
     unaffected_phrases = [
         f"{effect[counter]} {reason}" for counter, reason in _UNAFFECTED_REASONS.items() if effect.get(counter)
     ]
@@ -141,44 +104,6 @@ def explain_no_effect(fault: FaultType | None, target: str, effect: Mapping[str,
         traffic_noun = "request" if fault.protocol == "http" else "traffic"
         return f"no {traffic_noun} reached {target_text} {activity_phrase}"
     return f"nothing was touched at {target_text} {activity_phrase}"
-
-
-def unreadable_connections(effect: Mapping[str, int]) -> dict[str, int]:
-    """Return only the counters of unreadable connections from an effect."""
-    return {counter: effect[counter] for counter in _UNREADABLE_CONNECTION_CAUSES if effect.get(counter)}
-
-
-def describe_unreadable_connections(effect: Mapping[str, int]) -> str:
-    """Return a phrase such as "could not touch 3 connections with TLS", or "" if all connections were readable."""
-    causes = [
-        (effect[counter], cause) for counter, cause in _UNREADABLE_CONNECTION_CAUSES.items() if effect.get(counter)
-    ]
-    listing = ", ".join(f"{_count_noun(count, 'connection')} {cause}" for count, cause in causes)
-    return f"could not touch {listing}" if listing else ""
-
-
-def _count_noun(count: int, noun: str) -> str:
-    return f"{count} {noun}s" if count > 1 else f"{count} {noun}"
-
-
-def describe_missed_traffic(effect: Mapping[str, int]) -> str:
-    """Return a sentence about the traffic that a fault missed, or "" if it missed none.
-
-    A fault misses traffic if the proxy cannot read the connection, the client rejects the proxy's certificate, the
-    connection was opened before the fault began, or the proxy cannot parse the messages.
-    """
-    if unreadable_phrase := describe_unreadable_connections(effect):
-        return f"the fault {unreadable_phrase}"
-    if refusal_count := effect.get("distrusted"):
-        return f"clients refused the certificate of the proxy {_count_noun(refusal_count, 'time')}"
-    if old_connection_count := effect.get("escaped"):
-        connections = _count_noun(old_connection_count, "connection")
-        return f"calls may have escaped the fault on {connections} that the pod had opened before the fault began"
-    causes = [(effect[counter], cause) for counter, cause in _UNPARSED_REQUEST_CAUSES.items() if effect.get(counter)]
-    phrases = [f"{_count_noun(count, 'request')} after {cause}" for count, cause in causes]
-    if kafka_count := effect.get("unfollowed_kafka"):
-        phrases.append(f"{kafka_count} of Kafka's messages, which were too large or had an unknown version")
-    return f"could not parse {', '.join(phrases)}" if phrases else ""
 
 
 def explain_protocol_mismatch(protocol: str, fault: str, proxy: str) -> str:

@@ -77,6 +77,7 @@ class DataPlane:
             cluster_addresses=cluster_addresses,
             mitm_proxies=lambda: self.proxies.names_with_own_certificate(),
             upstream_cluster_proxies=lambda: self.proxies.clusters(),
+            proxy_route=lambda name: self.proxies.route(name),
             meter=meter,
             kubernetes_node=settings.label.get(NODE_LABEL, ""),
         )

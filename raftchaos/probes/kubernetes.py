@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.kubernetes import Json
+from raftchaos.kubernetes import Json, is_pod_ready
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.state.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
@@ -43,22 +43,17 @@ class KubernetesProber(Prober):
         restarts_by_pod = {pod["metadata"]["uid"]: _restart_count(pod) for pod in pods}
         if self._initial_restarts is None:
             self._initial_restarts = restarts_by_pod
-        ready_count = sum(_is_ready(pod) for pod in pods)
+        ready_count = sum(is_pod_ready(pod) for pod in pods)
         self.measured_value = ready_count
         if ready_count < expect.ready_at_least:
             return CountOutOfRange("readyPods", ready_count, minimum=expect.ready_at_least)
-        unready_count = sum(not (_is_ready(pod) or _is_finished(pod)) for pod in pods)
+        unready_count = sum(not (is_pod_ready(pod) or _is_finished(pod)) for pod in pods)
         if expect.not_ready_at_most is not None and unready_count > expect.not_ready_at_most:
             return CountOutOfRange("unreadyPods", unready_count, maximum=expect.not_ready_at_most)
         restart_count = sum(count - self._initial_restarts.get(uid, 0) for uid, count in restarts_by_pod.items())
         if expect.restarts_at_most is not None and restart_count > expect.restarts_at_most:
             return CountOutOfRange("restarts", restart_count, maximum=expect.restarts_at_most)
         return None
-
-
-def _is_ready(pod: Json) -> bool:
-    conditions = pod["status"].get("conditions", [])
-    return any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
 
 
 def _is_finished(pod: Json) -> bool:

@@ -58,7 +58,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         ]
         for step, run in runs
     ]
-    yield from _table(["step", "fault", "node", "target", "ended as", "active for", "touched", "why"], rows)
+    yield from _table(["step", "fault", "node", "target", "ended as", "active for", "affected", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [

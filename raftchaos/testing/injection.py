@@ -23,9 +23,10 @@ import msgspec
 from raftchaos.address import parse_address
 from raftchaos.client import Client
 from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
-from raftchaos.model.catalog_text import describe_unreadable_connections
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
+from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.schema.errors import closest_match
+from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.testing.shared_peer import NODE_NAME, Member
@@ -190,7 +191,7 @@ class Fault:
         self._touched: int | None = None
 
     unaffected_connections = ""
-    """A phrase about connections that the fault could not affect, such as "could not touch 3 connections with TLS".
+    """A phrase about connections that the fault could not affect, such as "could not affect 3 connections with TLS".
 
     It is set when the fault is reverted, and is empty if there were no such connections.
     """
@@ -215,7 +216,9 @@ class Fault:
         """
         step = view.steps[0]
         self._touched = sum(effect.get(TOUCHED_COUNTER, 0) for effect in step.effects or ())
-        self.unaffected_connections = next(filter(None, map(describe_unreadable_connections, step.effects or ())), "")
+        self.unaffected_connections = describe_misses(
+            miss for effect in step.effects or () for miss in Coverage.from_effect(effect).could_not_be_affected
+        )
         stayed_active = view.reason == _BLOCK_ENDED_REASON and len(step.runs) == 1
         # A one-shot fault, such as killing a process, acts once and is not expected to stay active.
         if not (stayed_active or step.faults[0].one_shot):

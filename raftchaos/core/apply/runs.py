@@ -14,6 +14,7 @@ of one slot are its *attempts*. An *incarnation* is a number that identifies one
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from raftchaos.core.fsm.progress import ASSIGNED_MODES, Progress, slot_of, slots
 from raftchaos.core.fsm.results import CommandResult
 from raftchaos.core.planning import admission, blast_radius, capability
 from raftchaos.errors import UsageError
+from raftchaos.model.state.coverage import MissCause, miss_cause
 from raftchaos.model.state.events import EventType
 from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.runs import ANY_NODE, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
@@ -273,22 +275,28 @@ def _planning_problem(progress: Progress, run: RunId, seconds: float) -> str:
 
 
 def _bounded_effects(transaction: Transaction, run: Run, command: commands.RunFinished) -> tuple[Effect, ...]:
-    """Return the reported effects, at most one per fault.
-
-    A counter is dropped if its value is negative, its name is too long, or its effect has too many counters.
-    """
+    """Return the reported effects, at most one per fault, each within the limits for counters."""
     task = transaction.tasks.get(run.id.task)
     fault_count = 0 if task is None else len(task.orchestration.steps[run.id.step].faults)
-    bounded_effects = []
-    for effect in command.effects[:fault_count]:
-        # `TOUCHED_COUNTER` counts the requests or processes that the fault affected. It is sorted first, so that the
-        # limit on the number of counters never drops it.
-        names = sorted(effect, key=lambda name: (name != TOUCHED_COUNTER, name))
-        valid_names = [
-            name for name in names if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH and effect[name] >= 0
-        ]
-        bounded_effects.append({name: effect[name] for name in sorted(valid_names[: limits.MAX_EFFECT_COUNTERS])})
-    return tuple(bounded_effects)
+    return tuple(map(_bounded_effect, command.effects[:fault_count]))
+
+
+def _bounded_effect(effect: Mapping[str, int]) -> Effect:
+    """Drop the counters that are negative, have too long a name, or exceed the limit on the number of counters.
+
+    The verdict must not improve as a result, so a miss with too long a name is kept under a shorter one, and the
+    counters that the verdict depends on are the last to be dropped.
+    """
+    counts: Effect = {}
+    for name, count in effect.items():
+        if count < 0:
+            continue
+        if len(name.encode()) <= limits.MAX_EFFECT_NAME_LENGTH:
+            counts[name] = max(count, counts.get(name, 0))
+        elif miss_cause(name):
+            counts[MissCause.OTHER.value] = max(count, counts.get(MissCause.OTHER.value, 0))
+    names = sorted(counts, key=lambda name: (name != TOUCHED_COUNTER, not (counts[name] and miss_cause(name)), name))
+    return {name: counts[name] for name in sorted(names[: limits.MAX_EFFECT_COUNTERS])}
 
 
 def _add_late_effects(transaction: Transaction, run: Run, effects: tuple[Effect, ...]) -> None:

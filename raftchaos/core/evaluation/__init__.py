@@ -20,10 +20,11 @@ The main modules, in the order in which data flows:
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `response_baselines`: what good HTTP responses looked like before the first fault.
 - `recovery`: whether the service recovered after the faults.
-- `periodicity` and `confounders`: explanations for a breach other than the faults.
+- `periodicity` and `confounders`: explanations for a breach other than the faults. `confinement` decides whether
+  another task could have reached the service.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
-- `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough, and `exposure` to
-  summarize them.
+- `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed
+  nothing, and `exposure` to summarize them.
 - `reach`: whether the faults on dependencies reached the judged requests. It uses `call_attribution` to tell the calls
   of those requests from background traffic.
 

@@ -7,7 +7,7 @@ node. A breach with a confounder proves nothing about the service. These events 
   started its run.
 - A target node was overloaded, unless the experiment's own faults may have caused the overload.
 - Pods became unready because a fault also affected the kubelet's health probes.
-- Faults of other tasks were active.
+- Faults of other tasks were active, and could have reached the service (see the module `confinement`).
 
 A response can also be late because the machine that measures it is busy. This module ignores that case, because
 `raftchaos.probes.runner` already reports the result of such a measurement as unknown.
@@ -19,8 +19,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core.evaluation.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.explore.findings import Exploration
@@ -172,10 +174,12 @@ class _FinishedTaskFields(Struct, rename="camel"):
     services: tuple[str, ...] = ()
     """The services that the task's faults targeted."""
     exploration: Exploration | None = None
+    namespace: str = ""
+    confined_to: tuple[str, ...] = ()
 
 
 def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
-    """Yield a confounder if faults of other tasks were active in the period or shortly before it."""
+    """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
     since_ms -= _AFTEREFFECT_MS
     unreverted_tasks = {run.id.task for run in state.unreverted_runs.values()}
     task_ids = unreverted_tasks | {
@@ -194,5 +198,23 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
             and (finished.recovering_ms or finished.ended_ms) >= since_ms
         ):
             task_ids.add(finished.id)
-    if task_ids := task_ids - {task.id}:
-        yield OtherTasksActive(NameSample.from_names(sorted(task_ids)))
+    namespace_by_task = {}
+    for task_id in sorted(task_ids - {task.id}):
+        namespace, confined_to = _namespaces_of(state, task_id)
+        if could_reach(confined_to, task.orchestration):
+            namespace_by_task[task_id] = namespace
+    # Whoever can read the verdict of an experiment in one namespace may have no access to other namespaces.
+    own_namespace = task.orchestration.namespace
+    visible_ids = [task_id for task_id, namespace in namespace_by_task.items() if own_namespace in ("", namespace)]
+    if namespace_by_task:
+        yield OtherTasksActive(replace(NameSample.from_names(visible_ids), total=len(namespace_by_task)))
+
+
+def _namespaces_of(state: ClusterState, task_id: str) -> tuple[str, tuple[str, ...]]:
+    """Return a task's own namespace and those that confine its faults. Both are empty if the task is forgotten."""
+    if task := state.tasks.get(task_id):
+        return task.orchestration.namespace, confining_namespaces(task.orchestration)
+    if data := state.finished_tasks.get(task_id):
+        finished = unpack(data, _FinishedTaskFields)
+        return finished.namespace, finished.confined_to
+    return "", ()

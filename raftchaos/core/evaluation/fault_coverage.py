@@ -1,6 +1,6 @@
-"""Check whether a fault reached the strength that the experiment requested.
+"""Check whether a fault reached its whole target, at the strength that the experiment requested.
 
-If a service survived a weaker fault than requested, that does not show that it would survive the full strength.
+If a service survived only a part of a fault, that does not show that it would survive all of it.
 """
 
 from __future__ import annotations
@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.model.catalog_text import unreadable_connections
-from raftchaos.model.reasons.execution import AmountNotReached, ConnectionsUnreadable, Resource
+from raftchaos.model.reasons.execution import AmountNotReached, Resource, TargetPartlyMissed
+from raftchaos.model.state.coverage import Coverage
 
 _REQUIRED_SHARE: Final = 0.9
 """A fault that reaches this share of the requested amount counts as having reached its full strength."""
@@ -24,16 +24,16 @@ _REQUIREMENTS_BY_FAULT: Final[dict[str, tuple[Resource, float]]] = {
 """For each type of fault, the resource that it consumes and the share of the requested amount that it must reach."""
 
 
-def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | ConnectionsUnreadable | None:
+def shortfall(fault_type: str, effect: Mapping[str, int]) -> AmountNotReached | TargetPartlyMissed | None:
     """Return how a fault of this type fell short on one node, or None if it was strong enough.
 
     `effect` holds the counters that the fault reported.
 
-    A fault falls short if it skipped connections whose traffic it could not read. It also falls short if the achieved
-    amount (the counter `reached`) is clearly below the requested amount (the counter `asked`).
+    A fault falls short if its `Coverage` has any miss. It also falls short if the achieved amount (the counter
+    `reached`) is clearly below the requested amount (the counter `asked`).
     """
-    if counts := unreadable_connections(effect):
-        return ConnectionsUnreadable(counts)
+    if misses := Coverage.from_effect(effect).could_not_be_affected:
+        return TargetPartlyMissed(misses)
     requested = effect.get("asked", 0)
     reached = effect.get("reached", 0)
     resource, required_share = _REQUIREMENTS_BY_FAULT.get(fault_type, ("other", _REQUIRED_SHARE))

@@ -20,6 +20,7 @@ from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
+    AmountNotReached,
     ContinuedWithoutNodes,
     DependencyNotUsed,
     FaultFellShort,
@@ -32,21 +33,26 @@ from raftchaos.model.reasons.execution import (
     StepFailed,
     StepIncomplete,
     StepOutcome,
+    TargetPartlyMissed,
 )
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.state.coverage import CAUSES_WITH_SOURCES
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.runs import ANY_NODE, TOUCHED_COUNTER, Run, RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
 from raftchaos.model.state.tasks import Task
 
-_SELF_ENDED_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE, RunStatus.FAILED)
+_SUCCESS_STATUSES: Final = (RunStatus.SUCCEEDED, RunStatus.DONE)
+_SELF_ENDED_STATUSES: Final = (*_SUCCESS_STATUSES, RunStatus.FAILED)
 """The statuses of runs that ended without being interrupted.
 
 If the faults of such a run had no effect, the run's `reason` says why.
 """
 _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
+_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE, run_reasons.EXPLORATION_ENDED)
+"""The reasons with which the cluster ends a run early but successfully. They replace the node's own description."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
 """The reasons that a run records if its node was lost or never started the run."""
 
@@ -212,7 +218,8 @@ def effect_count(runs: list[Run], fault_index: int) -> int:
 def missing_evidence(progress: Progress) -> MissingEvidence | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
-    A task cannot pass if a step did not take place on some node, or if a fault had no effect or too little.
+    A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, or missed a
+    part of its target.
     """
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
@@ -234,10 +241,19 @@ def missing_evidence(progress: Progress) -> MissingEvidence | None:
         for fault_index, fault in enumerate(steps[index].faults):
             for run in runs:
                 if len(run.effects) > fault_index and (deficit := shortfall(fault.type, run.effects[fault_index])):
-                    return FaultFellShort(fault.type, step_name, run.node, deficit)
+                    return FaultFellShort(fault.type, step_name, run.node, deficit, _miss_sources(run, deficit))
             if effect_count(runs, fault_index) <= 0:
                 run_reason = next((run.reason for run in runs if run.status in _SELF_ENDED_STATUSES and run.reason), "")
                 return FaultTouchedNothing(
                     fault.type, step_name, "" if run_reason == run_reasons.STAGE_BROKE_SERVICE else run_reason
                 )
     return None
+
+
+def _miss_sources(run: Run, deficit: AmountNotReached | TargetPartlyMissed) -> str:
+    """Return the node's description of what caused the misses of a run's first fault that has any, or ""."""
+    has_sources = isinstance(deficit, TargetPartlyMissed) and any(
+        miss.cause in CAUSES_WITH_SOURCES for miss in deficit.misses
+    )
+    is_described_by_node = run.status in _SUCCESS_STATUSES and run.reason not in _EARLY_END_REASONS
+    return run.reason if has_sources and is_described_by_node else ""

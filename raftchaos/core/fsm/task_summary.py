@@ -20,6 +20,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core.evaluation.confinement import confining_namespaces
 from raftchaos.core.evaluation.verdict import Conclusion
 from raftchaos.core.explore import retention
 from raftchaos.core.fsm import run_reasons
@@ -140,6 +141,10 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The settings of the exploration, if the task was one."""
     findings: Findings = Findings()
     """The results of the exploration, if the task was one."""
+    namespace: str = ""
+    """The Kubernetes namespace of the experiment's document, or "" if it had none."""
+    confined_to: tuple[str, ...] = ()
+    """The namespaces outside of which the faults could not act, or nothing if they could act anywhere."""
 
     @property
     def reason(self) -> str:
@@ -208,6 +213,8 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         evaluation=evaluation,
         approved_by=task.approved_by,
         exploration=orchestration.explore,
+        namespace=orchestration.namespace,
+        confined_to=confining_namespaces(orchestration),
         # Clear two fields that matter only while an exploration runs: `memory` is the search algorithm's saved state,
         # and `turn` is the fault that is currently applied to all requests.
         findings=replace(task.exploration_progress.findings, memory=b"", turn=None),
@@ -379,7 +386,8 @@ def _limit_weak_spots(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_pods(task: FinishedTask) -> FinishedTask:
-    return replace(task, steps=tuple(replace(step, pods=()) for step in task.steps))
+    """Drop the pods and their namespaces. The task then counts as one that could have reached any service."""
+    return replace(task, confined_to=(), steps=tuple(replace(step, pods=()) for step in task.steps))
 
 
 def _shorten_steps(task: FinishedTask) -> FinishedTask:

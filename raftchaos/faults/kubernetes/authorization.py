@@ -84,13 +84,13 @@ def authorize_fault(radius: TargetBlastRadius, node: str, step: ResolvedStep) ->
         )
     # `spared` lists the namespaces whose pods the experiment must not affect.
     protected_namespaces = step.impersonation.spared if step.impersonation else ()
-    checker = _ConsentChecker(server)
+    checker = ConsentChecker(server)
     for pod in _affected_pods(server, radius, node, step):
         # The last argument, "", means that no consent is assumed: the pod or its namespace must have the annotation.
         namespaces.add(checker.check(pod, {FORBIDDEN_NAMESPACE, *protected_namespaces}, ""))
-    if radius.affects_all_pods:  # The node's consent covers its pods, except those that opt out.
+    if radius.affects_all_pods:
         for pod in _list_pods_on_node(server, node):
-            checker.check(pod, set(protected_namespaces).difference(SYSTEM_NAMESPACES), "enabled")
+            checker.check_on_consenting_node(pod, protected_namespaces)
     if step.impersonation is not None:
         _check_user(server, step.impersonation, namespaces)
 
@@ -155,12 +155,16 @@ def _parse_addresses(texts: Iterable[str]) -> set[Address]:
     return {ip_address(text) for text in texts if text != "None"}
 
 
-class _ConsentChecker:
+class ConsentChecker:
     """Checks whether pods consent to faults. The annotation of each namespace is fetched only once."""
 
     def __init__(self, server: Kubernetes) -> None:
         self._server = server
         self._consent_by_namespace = dict[str, str]()
+
+    def check_on_consenting_node(self, pod: Json, protected_namespaces: Collection[str]) -> None:
+        """Raise `Refused` if a pod is protected or opts out. Otherwise, the consent of its node covers it."""
+        self.check(pod, set(protected_namespaces).difference(SYSTEM_NAMESPACES), "enabled")
 
     def check(self, pod: Json, protected_namespaces: Collection[str], default: str) -> str:
         """Return a pod's namespace, or raise `Refused` if the namespace is protected or the pod does not consent.

@@ -34,6 +34,7 @@ from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.kubernetes.outbound_redirect import OutboundCalls
 from raftchaos.faults.kubernetes.port_state import PodPort
+from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
 from raftchaos.faults.network import host_resolver, nftables, ruleset, target_resolver, undo
 from raftchaos.faults.network import netns as network_netns
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
@@ -183,6 +184,8 @@ class PodRedirector:
         try:
             async with pod_port.lock:
                 if pod_port.listener is None:
+                    if not pod_port.outbound_calls:
+                        pod_port.unredirected = await UnredirectedConnections.find(pod_port.netns, pod_port.port)
                     pod_port.listener = await self._start_proxy(target, pod_port)
         except BaseException:
             await self.release_proxy(target)
@@ -271,13 +274,15 @@ class PodRedirector:
         await run_blocking(undo.expire_rules if pod_port.outbound_calls else undo.delete_injection, rule.undo_step)
 
     async def finish_redirect(self, key: str, target: str) -> dict[str, int]:
-        """Clean up the redirect of a pod's calls, and return its counters. Does nothing for an inbound port.
+        """Return the counters of a redirect, and clean it up if it is for a pod's calls.
 
         Redirected connections would break without their NAT rules, so they are closed before the rules are deleted.
         Call this after `stop_redirect`, once the proxy has stopped delaying data for the fault. Raises `RevertFailed`.
         """
         pod_port = self._host.pod_ports[target]
         counters = self.effects(target)
+        if pod_port.unredirected:
+            counters |= await pod_port.unredirected.count_used()
         if pod_port.outbound_calls:
             if not pod_port.redirecting_keys and pod_port.outbound_calls.closing_task is not None:
                 pod_port.outbound_calls.closing_task.cancel()

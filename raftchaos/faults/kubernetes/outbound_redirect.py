@@ -24,6 +24,7 @@ from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, Net
 from raftchaos.faults.network.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK, TcpSocket
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.threads import run_blocking
 
@@ -49,6 +50,7 @@ In this part, a connection is closed as soon as it has received a response. Befo
 a period of silence, so that a short pause in a stream is not mistaken for idleness.
 """
 _POLL_SECONDS: Final = 0.02
+_ESCAPED_COUNTER: Final = MissCause.OUTBOUND_NOT_REDIRECTED.value
 
 log = logging.getLogger(__name__)
 
@@ -121,10 +123,10 @@ async def close_existing(netns: NetNamespace, port: int, calls: OutboundCalls, e
         for connection in existing
         if any(connection.remote.address in network for network in calls.addresses)
     ]
-    calls.counters["escaped"] = len(existing) - len(connections_to_host)
+    calls.counters[_ESCAPED_COUNTER] = len(existing) - len(connections_to_host)
     still_open = await _close_when_idle(netns, connections_to_host, port)
     calls.counters = {
-        "escaped": calls.counters["escaped"] + len(still_open),
+        _ESCAPED_COUNTER: calls.counters[_ESCAPED_COUNTER] + len(still_open),
         "closed_before": len(connections_to_host) - len(still_open),
     }
 

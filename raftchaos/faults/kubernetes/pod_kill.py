@@ -19,7 +19,15 @@ from raftchaos.faults.base import CatalogueFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, consent_annotation, controller_of, in_cluster_url
+from raftchaos.kubernetes import (
+    HTTP_NOT_FOUND,
+    Json,
+    Kubernetes,
+    consent_annotation,
+    controller_of,
+    in_cluster_url,
+    is_pod_ready,
+)
 from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
 from raftchaos.model.state.resolved import Pod
 from raftchaos.threads import run_blocking
@@ -157,19 +165,13 @@ def _is_same_or_sibling(pod: Json, metadata: Json) -> bool:
 def _list_ready_pods(server: Kubernetes, pods: Iterable[Pod]) -> list[Json]:
     """Return all ready pods in the namespaces of the given pods. Raises `ApiServerFailed`."""
     paths = sorted({f"/api/v1/namespaces/{pod.namespace}/pods" for pod in pods})
-    return [pod for path in paths for pod in server.get(path)["items"] if _is_ready(pod)]
-
-
-def _is_ready(pod: Json) -> bool:
-    conditions = pod.get("status", {}).get("conditions", ())
-    return any(condition.get("type") == "Ready" and condition.get("status") == "True" for condition in conditions)
+    return [pod for path in paths for pod in server.get(path)["items"] if is_pod_ready(pod)]
 
 
 def _any_below_ready_count(killed: Sequence[_ResolvedPod]) -> bool:
     ready_pods = _list_ready_pods(Kubernetes(in_cluster_url()), [target.pod for target in killed])
-    serving = [pod for pod in ready_pods if "deletionTimestamp" not in pod["metadata"]]
     return any(
-        sum(_is_same_or_sibling(pod, target.metadata) for pod in serving) < target.ready_count for target in killed
+        sum(_is_same_or_sibling(pod, target.metadata) for pod in ready_pods) < target.ready_count for target in killed
     )
 
 

@@ -17,7 +17,7 @@ from typing import Final
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url, is_pod_ready
 from raftchaos.model.state.resolved import Pod
 from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
 from raftchaos.threads import DedicatedThread
@@ -104,8 +104,5 @@ def fetch_pod_health(pod: Pod) -> PodHealth:
             raise
         return False, 0
     status: Mapping[str, list[dict[str, object]]] = resource["status"]
-    ready = any(
-        (condition["type"], condition["status"]) == ("Ready", "True") for condition in status.get("conditions", [])
-    )
     restarts = sum(int(str(container["restartCount"])) for container in status.get("containerStatuses", []))
-    return ready and resource["metadata"]["uid"] == pod.uid, restarts
+    return is_pod_ready(resource) and resource["metadata"]["uid"] == pod.uid, restarts

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 import struct
+import time
 from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
@@ -18,6 +19,9 @@ from raftchaos.faults.network.netns import COMMAND_TIMEOUT_SECONDS, CommandError
 
 PROXY_SOCKET_MARK: Final = 0x72616670
 """The mark (SO_MARK) on the sockets of the raftchaos proxy that intercepts a pod's outgoing connections."""
+
+_IN_FLIGHT_SECONDS: Final = 0.25
+"""Data that arrives this soon after a point in time may have been on its way already, so it does not show later use."""
 
 # From linux/netlink.h and linux/sock_diag.h.
 _NETLINK_SOCK_DIAG: Final = 4
@@ -34,7 +38,7 @@ _ESTABLISHED: Final = 1 << 1
 # Attribute types from linux/inet_diag.h.
 _INET_DIAG_INFO = 2
 _INET_DIAG_MARK = 15
-_INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII8x")  # family, socket ID, unread bytes, unacknowledged bytes
+_INET_DIAG_MSG: Final = struct.Struct("=B3x48s4xII4xI")  # family, socket ID, unread and unacknowledged bytes, inode
 _SOCKET_ID: Final = struct.Struct("=2s2s16s16s12x")  # local port, remote port, local address, remote address
 _TCP_INFO_AGES: Final = struct.Struct("=44xI4xI")  # milliseconds since data was last sent and last received
 
@@ -60,6 +64,10 @@ class TcpSocket(NamedTuple):
     A request seems to be in progress if data is unread or unacknowledged, or if the socket has sent data since it last
     received any.
     """
+    received_seconds_ago: float
+    """The seconds since data was last received, or since the connection was opened if none was."""
+    inode: int
+    """The number by which /proc/PID/fd refers to the socket."""
 
 
 def list_established() -> list[TcpSocket]:
@@ -68,7 +76,7 @@ def list_established() -> list[TcpSocket]:
     for family in (socket.AF_INET, socket.AF_INET6):
         _, replies = _request(_SOCK_DIAG_BY_FAMILY, _NLM_F_DUMP, family, bytes(_SOCKET_ID.size))
         for body in replies:
-            _, socket_id, unread_bytes, unacknowledged_bytes = _INET_DIAG_MSG.unpack_from(body)
+            _, socket_id, unread_bytes, unacknowledged_bytes, inode = _INET_DIAG_MSG.unpack_from(body)
             local_port, remote_port, local_address, remote_address = _SOCKET_ID.unpack(socket_id)
             attributes = parse_attributes(body[_INET_DIAG_MSG.size :])
             sent_ms_ago, received_ms_ago = _TCP_INFO_AGES.unpack_from(attributes[_INET_DIAG_INFO])
@@ -80,9 +88,17 @@ def list_established() -> list[TcpSocket]:
                     remote=_parse_endpoint(family, remote_address, remote_port),
                     is_proxy_socket=attributes.get(_INET_DIAG_MARK) == struct.pack("=I", PROXY_SOCKET_MARK),
                     idle_seconds=-1.0 if is_busy else received_ms_ago / 1000,
+                    received_seconds_ago=received_ms_ago / 1000,
+                    inode=inode,
                 )
             )
     return connections
+
+
+def list_used_since(started_at: float) -> list[TcpSocket]:
+    """Return the established connections that have received data after a time, given in `time.monotonic` seconds."""
+    max_age_seconds = time.monotonic() - started_at - _IN_FLIGHT_SECONDS
+    return [connection for connection in list_established() if connection.received_seconds_ago < max_age_seconds]
 
 
 def list_proxied(port: int) -> list[TcpSocket]:

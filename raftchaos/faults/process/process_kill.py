@@ -24,6 +24,7 @@ from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_p
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.model.faults.host.process_kill import FAULT, ProcessKillParameters
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
 
 PID_TARGET: Final = "process"
@@ -151,7 +152,7 @@ class ProcessKill(CatalogueFault[ProcessKillParameters]):
         count, ignored_count = self._signal_counts.get((key, target), (0, 0))
         effect = {"signalled": count, "touched": count}
         if ignored_count:
-            effect["ignored"] = ignored_count
+            effect[MissCause.SIGNAL_IGNORED.value] = ignored_count
         return effect
 
     async def effects(self, key: str, target: str) -> dict[str, int]:

@@ -241,6 +241,26 @@ def pids_listening_on_port(port: int, candidates: Iterable[ProcessStatus], names
     return pids_listening_on_ports([(port, port)], candidates, namespace_pid)
 
 
+def find_socket_owners(inodes: Iterable[int], pids: Iterable[int] | None = None) -> dict[int, int]:
+    """Return the PID of a process that holds each socket, by inode, as far as the current user may see it.
+
+    Args:
+        pids: The processes to inspect. None means all of them.
+    """
+    inode_by_file = {f"socket:[{inode}]": inode for inode in inodes}
+    if pids is None:
+        # Begin with the newest processes. They are more likely to be applications than system services.
+        pids = sorted((int(name) for name in os.listdir("/proc") if name.isdigit()), reverse=True)
+    owners: dict[int, int] = {}
+    for pid in pids:
+        if not inode_by_file:
+            break
+        with contextlib.suppress(OSError):  # The process has exited, or belongs to another user.
+            for file in inode_by_file.keys() & set(_open_files(pid)):
+                owners[inode_by_file.pop(file)] = pid
+    return owners
+
+
 def pids_listening_on_ports(
     ports: Sequence[tuple[int, int]], candidates: Iterable[ProcessStatus], namespace_pid: int = 0
 ) -> frozenset[int]:

@@ -10,7 +10,7 @@ names the proxy. The *lease* is the time until which the node may keep faults ac
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from msgspec import to_builtins
@@ -21,6 +21,7 @@ from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
+from raftchaos.faults.proxy.bypass import BypassDetector
 from raftchaos.hints import RunCommand
 from raftchaos.model.catalog_text import explain_protocol_mismatch
 from raftchaos.model.faults.base import FaultType, Parameters
@@ -47,6 +48,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         self._active: set[tuple[str, str]] = set()
         self._pod_redirector = PodRedirector(host, catalogue.type)
         self._injections_with_pod_proxy: set[tuple[str, str]] = set()
+        self._bypass_detectors: dict[tuple[str, str], BypassDetector] = {}
 
     def resolve(self, parameters: ProxyParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the targets: the proxies that the parameters name, or all proxies by default.
@@ -125,6 +127,11 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         if is_in_pod:
             await self._pod_redirector.acquire_proxy(target)
             self._injections_with_pod_proxy.add((key, target))
+        elif route := self._host.proxy_route(proxy_name):
+            # Identify the clients first, because the fault may close their connections.
+            detector = BypassDetector(*route, self._host.own_pids)
+            await detector.start()
+            self._bypass_detectors[key, target] = detector
         encoded_parameters = encode_for_proxy(parameters)
         exempt_probes = self._pod_redirector.exempt_probes(target)
         spec = FaultSpec(
@@ -152,7 +159,14 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             counters = {**counters, **await self._pod_redirector.finish_redirect(key, target)}
             self._injections_with_pod_proxy.discard((key, target))
             await self._pod_redirector.release_proxy(target)
+        if detector := self._bypass_detectors.get((key, target)):
+            counters = {**counters, **await detector.finish()}
         return counters
+
+    def miss_sources(self, key: str, target: str) -> Sequence[str]:
+        """Return a phrase for each process that bypassed the proxy."""
+        detector = self._bypass_detectors.get((key, target))
+        return detector.sources if detector else ()
 
     async def renew(self, lease_end: float) -> None:
         """Extend the expiry time of the redirect rules in pods. The data plane receives the lease separately."""
@@ -191,6 +205,7 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
     async def forget(self, key: str, target: str) -> None:
         """Make the data plane discard the counters of an injection."""
         self._pod_redirector.forget(key, target)
+        self._bypass_detectors.pop((key, target), None)
         await self._proxy.forget(data_plane_key(key, target))
 
 

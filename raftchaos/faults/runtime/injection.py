@@ -27,9 +27,11 @@ from raftchaos.faults.journal.records import Effects, UndoStep
 from raftchaos.faults.runtime import counters
 from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.pulse import IMMEDIATE_BEAT, Beat
-from raftchaos.model.catalog_text import describe_missed_traffic, explain_no_effect
+from raftchaos.model.catalog_text import explain_no_effect
 from raftchaos.model.faults.base import TIMING_PARAMETERS, Parameters
 from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.reasons.coverage_text import describe_misses
+from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.resolved import MAX_SEED
 
 _PERMIT_POLL_SECONDS: Final = 0.1
@@ -147,17 +149,28 @@ def total_effects(injections: Sequence[Injection]) -> Effects:
 
 
 def describe_missing_effect(injections: Sequence[Injection], step_effects: Effects) -> str | None:
-    """Describe the first fault that had no effect or failed to intercept some of its traffic.
+    """Describe the first fault that missed a part of its target, or else the first that had no effect.
 
     Returns None if there is no such fault.
 
     Args:
         step_effects: The counters of each fault of the step.
     """
+    coverages = [Coverage.from_effect(effect) for effect in step_effects]
+    for index, coverage in enumerate(coverages):
+        if coverage.could_not_be_affected:
+            sources = dict.fromkeys(
+                source
+                for injection in injections
+                if injection.index == index
+                for source in injection.fault.miss_sources(injection.key, injection.target)
+            )
+            # A run's reason is too short for both. The verdict can derive the description from the counters.
+            return "; ".join(sources) or f"the fault {describe_misses(coverage.could_not_be_affected)}"
     for injection in injections:
-        if injection.index < len(step_effects) and not step_effects[injection.index].get("touched"):
+        if injection.index < len(coverages) and not coverages[injection.index].affected:
             return explain_no_effect(FAULTS.get(injection.fault.type), injection.target, step_effects[injection.index])
-    return next(filter(None, map(describe_missed_traffic, step_effects)), None)
+    return None
 
 
 async def inject_all(

@@ -78,7 +78,12 @@ class TargetResolver:
             raise NotFound(f"none of the pods of the step {step.name!r} is on this node")
         # `disarmed_safety_nets` lists the safety checks that the experiment has disabled.
         node_context = NodeContext(
-            self._node, tuple(sorted(self._proxy_names())), step.disarmed_safety_nets, passthrough_proxies, pods
+            self._node,
+            tuple(sorted(self._proxy_names())),
+            step.disarmed_safety_nets,
+            passthrough_proxies,
+            pods,
+            protected_namespaces=step.impersonation.spared if step.impersonation else (),
         )
 
         def resolve_all() -> list[tuple[str, ...]]:

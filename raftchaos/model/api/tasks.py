@@ -18,6 +18,7 @@ from raftchaos import limits
 from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.runs import Effect, RunStatus
@@ -160,6 +161,8 @@ class RunView(ApiObject, frozen=True):
     """The effect of each fault of the step. The list is empty until the run has ended."""
     why: str = ""
     """`reason` in plain words."""
+    coverage: tuple[Coverage, ...] = ()
+    """For each of `effects`, what the fault affected, what it did not match, and what it could not affect."""
 
 
 class StepDefinition(ApiObject, frozen=True, omit_defaults=True):

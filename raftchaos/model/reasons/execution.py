@@ -12,6 +12,7 @@ from typing import Literal
 
 from raftchaos.model.reasons.base import BaseReason, NameSample
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.state.coverage import Miss
 from raftchaos.model.state.probe_failures import ProbeFailure
 
 Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
@@ -103,20 +104,21 @@ class AmountNotReached(BaseReason, frozen=True):
     share: float
 
 
-class ConnectionsUnreadable(BaseReason, frozen=True):
-    """A fault did not affect some connections, because the proxy could not read their protocol."""
+class TargetPartlyMissed(BaseReason, frozen=True):
+    """A fault could not affect some of the connections, requests, processes or pods that it was aimed at."""
 
-    counts: dict[str, int]
-    """The number of unreadable connections for each cause. The keys are counter names, such as `unread_tls`."""
+    misses: tuple[Miss, ...]
 
 
 class FaultFellShort(BaseReason, frozen=True):
-    """A fault had a much smaller effect than the experiment requested."""
+    """A fault missed a part of its target, or was much weaker than the experiment requested."""
 
     fault: str
     step: str
     node: str
-    shortfall: AmountNotReached | ConnectionsUnreadable
+    shortfall: AmountNotReached | TargetPartlyMissed
+    sources: str = ""
+    """The node's description of what caused the misses, such as the name of a disruption budget."""
 
 
 class FaultTouchedNothing(BaseReason, frozen=True):

@@ -15,12 +15,12 @@ import re
 from collections.abc import Iterable
 from typing import Final, assert_never
 
-from raftchaos.model.catalog_text import describe_unreadable_connections
 from raftchaos.model.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.model.explore.findings import HEADER_MISSING_MESSAGES, HeaderPropagation, UndecidedReason
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
+from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.statuses import NODE_DRAINED, NODE_REMOVED, NOT_REQUESTED, InterruptReason, ReasonCategory
@@ -281,7 +281,9 @@ def _confounder(reason: steady_state.Confounder) -> str:
             return f"{', and '.join(effects)}: {cause}"
         case steady_state.OtherTasksActive(tasks):
             quoted_tasks = NameSample(tuple(map(_quoted, tasks.first)), tasks.total)
-            return f"faults of {_names(quoted_tasks)} were active at that time or just before"
+            unnamed_tasks = f"{_count(tasks.total, 'experiment')} outside this namespace"
+            owners = _names(quoted_tasks) if tasks.first else unnamed_tasks
+            return f"faults of {owners} were active at that time or just before"
         case _:
             assert_never(reason)
 
@@ -548,10 +550,11 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             return f"the step {_quoted(step)} {outcome} on {node}: {_run_reason(run_reason, plain)}"
         case execution.StepCutShort(step, run_reason):
             return f"the step {_quoted(step)} was cut short: {_run_reason(run_reason, plain)}"
-        case execution.FaultFellShort(fault, step, node, shortfall):
-            return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}"
         case execution.DependencyNotUsed(fault, step, proxies, requests):
             return f"{_dependency_not_used(requests, proxies)}, so {fault} of the step {_quoted(step)} proved nothing"
+        case execution.FaultFellShort(fault, step, node, shortfall, sources):
+            detail = f": {sources}" if sources else ""
+            return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}{detail}"
         case execution.FaultTouchedNothing(fault, step, run_reason):
             cause = f": {_run_reason(run_reason, plain)}" if run_reason else ""
             return f"{fault} of the step {_quoted(step)} touched nothing{cause}"
@@ -559,9 +562,9 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             assert_never(reason)
 
 
-def _shortfall(shortfall: execution.AmountNotReached | execution.ConnectionsUnreadable) -> str:
-    if isinstance(shortfall, execution.ConnectionsUnreadable):
-        return describe_unreadable_connections(shortfall.counts)
+def _shortfall(shortfall: execution.AmountNotReached | execution.TargetPartlyMissed) -> str:
+    if isinstance(shortfall, execution.TargetPartlyMissed):
+        return describe_misses(shortfall.misses)
     return f"reached {_percent(shortfall.share)} of the requested {_RESOURCES[shortfall.resource]}"
 
 

@@ -87,9 +87,10 @@ class KubeletProbesHit(BaseReason, frozen=True):
 
 
 class OtherTasksActive(BaseReason, frozen=True):
-    """Faults of other experiments were active at the same time, or shortly before."""
+    """Faults of other experiments were active at the same time or shortly before, and could reach the service."""
 
     tasks: NameSample
+    """The experiments. Those of other Kubernetes namespaces are counted, but not named."""
 
 
 Confounder = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive

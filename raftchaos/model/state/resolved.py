@@ -429,6 +429,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     A sequential exploration has one step per fault set. Any other exploration has a single step, whose fault has the
     type `explore` and passes a copy of these settings to the proxies.
     """
+    namespace: _Name = ""
+    """The Kubernetes namespace of the experiment's document, or "" if it has none."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.variables, limits.MAX_DOCUMENT_DEPTH):

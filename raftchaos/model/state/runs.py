@@ -90,8 +90,8 @@ ENDED_RUN_STATUSES = frozenset(
 Effect = dict[str, Integer]
 """The counters that measure the effect of one fault of a run. They are collected where the fault acted.
 
-Each fault type and plug-in chooses its own counter names. The constants below name the counters that are also read
-outside the fault's own code.
+`raftchaos.model.state.coverage` classifies the counters for the verdict. The constants below name the counters that are
+also read individually outside the fault's own code.
 """
 TOUCHED_COUNTER: Final = "touched"
 """The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""

@@ -497,6 +497,7 @@ def _build_experiment(
         deadline_seconds=spec.safety.deadline_seconds,
         seed=spec.seed if spec.seed is not None else seed_of_name(model.metadata.name),
         description=spec.description,
+        namespace=model.metadata.namespace or "",
         environment=spec.environment or "",
         variables=variables_in_conditions(steps, spec.variables),
         on_no_targets=OnNoTargets(spec.target_nodes.on_no_targets),

@@ -29,6 +29,7 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
+from raftchaos.model.state.coverage import UNMATCHED_COUNTER
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.hash_random import draw
@@ -79,7 +80,8 @@ class FaultResponse(NamedTuple):
 class EffectCounters:
     """The named counters of what a fault has done, together called its *effect*.
 
-    Every fault has the counter `touched`: the number of connections, requests or bytes that it actually affected.
+    Every fault has the counter `touched`: the number of connections, requests or bytes that it actually affected. Any
+    other counter is a miss, unless `raftchaos.model.state.coverage` declares it to be something else.
     """
 
     __slots__ = ("_counts", "connections_seen", "delays")
@@ -111,7 +113,7 @@ class EffectCounters:
 
     def report(self) -> dict[str, int]:
         """Return all counters, rounded to integers."""
-        counts = {name: round(amount) for name, amount in self._counts.items()}
+        counts = {str(name): round(amount) for name, amount in self._counts.items()}
         if self.connections_seen and not any(counts.values()):
             return {**counts, "connections": self.connections_seen}
         return counts
@@ -387,7 +389,7 @@ class TrafficFault(ABC):
 
     def count_unmatched(self) -> bool:
         """Count a connection or request that does not match. Like `count_unaffected`, this always returns False."""
-        self.effect.add("unmatched")
+        self.effect.add(UNMATCHED_COUNTER)
         return False
 
     def is_selected_by_probability(self, *decision_id: int | str) -> bool:

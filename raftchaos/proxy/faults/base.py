@@ -24,6 +24,7 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
+from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
@@ -44,6 +45,18 @@ _BODY_SPECIFIC_HEADERS: Final = (
     b"Content-Range",
 )
 """The headers that describe a particular body. They become wrong when the body is replaced."""
+
+_HTTP_ONLY_MISSES: Final = frozenset(
+    {
+        MissCause.HTTP2,
+        MissCause.AMBIGUOUS_HEAD,
+        MissCause.AMBIGUOUS_LENGTH,
+        MissCause.AMBIGUOUS_LINE_BREAKS,
+        MissCause.HEAD_TOO_LONG,
+        MissCause.NOT_HTTP_ANYMORE,
+    }
+)
+"""The causes of misses that occur only on connections that are known to carry HTTP."""
 
 _SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
 """An SQL comment. An unterminated comment extends to the end of the text, which avoids rescanning at each `/*`."""
@@ -312,6 +325,22 @@ class ResponseEditToxic(HttpEditToxic):
     acts_on_responses: ClassVar[bool] = True
 
 
+def count_non_http_traffic(fault: TrafficFault, protocol: str, kind: str, count: int) -> None:
+    """Count what the engine has reported to `Toxic.on_unsupported_traffic`, for a fault that acts on `protocol`.
+
+    The engine names the traffic from the viewpoint of an HTTP fault. For other faults, HTTP is a different protocol,
+    whereas a connection that the proxy cannot identify may be one that they were aimed at.
+    """
+    if kind == OTHER_PROTOCOL_COUNTERS[protocol]:
+        return
+    if kind in _HTTP_ONLY_MISSES:
+        fault.effect.add(UNMATCHED_COUNTER, count)
+    elif kind == NOT_HTTP_COUNTER:
+        fault.effect.add(MissCause.UNKNOWN_BYTES, count)
+    else:
+        fault.effect.add(kind, count)
+
+
 class RefusingToxic(Toxic):
     """Refuses the selected requests of one connection."""
 
@@ -325,9 +354,7 @@ class RefusingToxic(Toxic):
         self.protocol = fault.protocol
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        # The counter `skipped_<protocol>` does not apply to the protocol that this fault acts on.
-        if kind != f"skipped_{self.protocol}":
-            self._fault.effect.add(kind, count)
+        count_non_http_traffic(self._fault, self.protocol, kind, count)
 
     def refuse(self, request: Any) -> bytes | None:
         fault = self._fault

@@ -13,9 +13,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.faults.proxy.connection_refused import ConnectionRefusedParameters
-from raftchaos.proxy.engine.commands import CloseMode
-from raftchaos.proxy.engine.toxic import ClientInfo
+from raftchaos.model.state.coverage import MissCause
+from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
+from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks
 from raftchaos.proxy.faults.base import ConnectionFault, ConnectionToxic
+from raftchaos.proxy.protocols.http1.framing import Exchange
 
 
 class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
@@ -29,6 +31,31 @@ class ConnectionRefusedToxic(ConnectionToxic["ConnectionRefused"]):
         super().__init__(fault, connection_number)
         fault.record_resets(1)
         self.close_mode = CloseMode.RESET
+
+
+class OpenConnectionToxic(ConnectionToxic["ConnectionRefused"]):
+    """Leaves a connection that predates the fault alone, and counts it as a miss if it escaped the fault.
+
+    It escaped if the server kept responding on it and it stayed open until the end. Its client then never had to
+    connect, and did not experience the outage.
+    """
+
+    __slots__ = ("_was_served",)
+
+    def __init__(self, fault: ConnectionRefused, connection_number: int) -> None:
+        super().__init__(fault, connection_number)
+        self._was_served = False
+
+    def shapes(self, direction: int) -> bool:
+        return direction == DOWNSTREAM
+
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        self._was_served = True
+        return [(at, data)]
+
+    def on_revert(self, now: float) -> None:
+        if self._was_served and self.fault.misses_open_connections:
+            self.fault.effect.add(MissCause.ALREADY_CONNECTED)
 
 
 class ConnectionRefused(ConnectionFault):
@@ -45,6 +72,8 @@ class ConnectionRefused(ConnectionFault):
 
         This becomes true after the first reset. If `close_immediately` is set, it is true from the start.
         """
+        self.misses_open_connections = True
+        """Whether open connections can escape. The proxy sets this to False if another fault discards their data."""
 
     def record_resets(self, count: int) -> None:
         """Record that `count` connections were reset, and allow the listener to close the port."""
@@ -53,5 +82,7 @@ class ConnectionRefused(ConnectionFault):
 
     def affect_connection(
         self, connection_number: int, client: ClientInfo, now: float
-    ) -> ConnectionRefusedToxic | None:
-        return ConnectionRefusedToxic(self, connection_number) if client.is_new and not self.refuses_all else None
+    ) -> ConnectionToxic[ConnectionRefused] | None:
+        if self.refuses_all:
+            return None if client.is_new else OpenConnectionToxic(self, connection_number)
+        return ConnectionRefusedToxic(self, connection_number) if client.is_new else None

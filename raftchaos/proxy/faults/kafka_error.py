@@ -16,6 +16,7 @@ from typing import ClassVar, Final
 from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
+from raftchaos.proxy.faults.base import count_non_http_traffic
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.kafka import messages as kafka
 from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, SchemaField, encode_fields
@@ -93,9 +94,7 @@ class KafkaErrorToxic(KafkaToxic):
         self._muted_until = 0.0
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        # "skipped_kafka" reports a Kafka connection, which this fault does support.
-        if kind != "skipped_kafka":
-            self._fault.effect.add(kind, count)
+        count_non_http_traffic(self._fault, self.protocol, kind, count)
 
     def shapes(self, direction: int) -> bool:
         return direction == UPSTREAM and self._fault.error_code == _THROTTLE

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.faults.proxy.websocket import WebsocketParameters
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor, draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, DirectedChunks, TimedChunks, Toxic
@@ -108,7 +109,7 @@ class WebsocketToxic(HttpToxic["Websocket"]):
             return
         if fault.action == "drop" and piece.compressed:
             # Dropping a compressed message would damage the following ones.
-            fault.effect.add("skipped_deflate")
+            fault.effect.add(MissCause.COMPRESSED_MESSAGE)
             return
         fault.effect.add_affected("messages")
         self._affected_message[direction] = piece.message_index

@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable
 from typing import Final
 
+from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.protocols.base import ProtocolFilter
@@ -23,9 +24,6 @@ from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
 from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
 from raftchaos.proxy.protocols.redis.filter import RedisFilter
 from raftchaos.proxy.stats.counters import ProxyCounters
-
-SKIPPED_TLS: Final = "skipped_tls"
-SKIPPED_NOT_HTTP: Final = "skipped_not_http"
 
 _TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TLS version.
 _HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"
@@ -39,10 +37,10 @@ _MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL
 """The server's initial handshake packet: protocol version 10, followed by the server's version string."""
 
 _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline], ProtocolFilter]], ...]] = (
-    ("skipped_redis", UPSTREAM, _REDIS_COMMAND, RedisFilter),
-    ("skipped_kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
-    ("skipped_postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
-    ("skipped_mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
+    (OTHER_PROTOCOL_COUNTERS["redis"], UPSTREAM, _REDIS_COMMAND, RedisFilter),
+    (OTHER_PROTOCOL_COUNTERS["kafka"], UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
+    (OTHER_PROTOCOL_COUNTERS["postgresql"], UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
+    (OTHER_PROTOCOL_COUNTERS["mysql"], DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
 )
 """The signatures of databases and brokers.
 
@@ -65,7 +63,7 @@ def detect_protocol(
     """
     if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
         stats.end_to_end_tls += 1
-        return SKIPPED_TLS, None
+        return MissCause.TLS, None
     if direction == UPSTREAM:
         is_http2 = data.startswith(_HTTP2_PREFACE_PREFIX)
     else:
@@ -73,9 +71,9 @@ def detect_protocol(
         is_http2 = may_be_server_preface(data) and PREFACE.startswith(client_prefix)
     if is_http2:
         stats.current_second.record_upgrade("http2")
-        return "skipped_http2", Http2Filter(pipeline, stats)
+        return MissCause.HTTP2, Http2Filter(pipeline, stats)
     if direction == UPSTREAM or not client_prefix:
         for counter_name, first_direction, signature, make_filter in _SIGNATURES:
             if first_direction == direction and signature.match(data):
                 return counter_name, make_filter(pipeline)
-    return SKIPPED_NOT_HTTP, None
+    return NOT_HTTP_COUNTER, None

@@ -15,6 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol
 
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -28,7 +29,7 @@ class ProtocolError(Exception):
     Either they belong to another protocol, or the connection is in a mode that hides request boundaries, such as TLS.
     """
 
-    def __init__(self, counter: str = "unread_other") -> None:
+    def __init__(self, counter: str = MissCause.UNKNOWN_BYTES) -> None:
         """Create the error.
 
         Args:
@@ -94,7 +95,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         self.toxics: list[Toxic] = []
         """The active toxics that act on this protocol."""
         self.is_unparsable = self.must_reset = False
-        self.unparsable_counter = "unread_other"
+        self.unparsable_counter: str = MissCause.UNKNOWN_BYTES
         """The name of the counter that records why parsing failed. It is copied from `ProtocolError.counter`."""
         self.close_mode: CloseMode | None = None
 

@@ -34,10 +34,12 @@ from raftchaos.identity.tls_termination import TlsTermination, defective_certifi
 from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.faults.blackhole import Blackhole
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
@@ -186,6 +188,9 @@ class ProxyServer:
         self._count_passthrough(new_faults, len(self._passthrough_tasks))
         self.faults = faults = [*self._builtin_faults, *faults]
         now = self.now()
+        if any(isinstance(fault, Blackhole) for fault in faults):
+            for refusing_fault in self._refusing_faults():
+                refusing_fault.misses_open_connections = False
         terminates_tls = bool(self.spec.certificate) and not self.spec.tls
         handshake_faults = [
             fault
@@ -229,7 +234,7 @@ class ProxyServer:
         self.stats.certificate_rejections += 1
         # Use a set, because the parts of a composite fault (one made of several faults) share a single effect.
         for effect in {fault.effect for fault in self.faults}:
-            effect.add("distrusted")  # This counter holds the number of certificate rejections.
+            effect.add(MissCause.CERTIFICATE_REJECTED)
 
     def _handshake_override(self, fault: TlsHandshake) -> HandshakeOverride:
         """Return the delay or the bad certificate that a fault applies to the clients that it selects."""
@@ -265,8 +270,7 @@ class ProxyServer:
             )
         elif self.spec.pod_port_group:
             for fault in self.faults:
-                # This counter holds the number of connections that the fault does not apply to.
-                fault.effect.add("unmatched")
+                fault.count_unmatched()
             self._pass_through(accepted_socket)
         else:  # The client did not name the service, so it cannot be pinning the service's certificate.
             await self._admit(accepted_socket, address)
@@ -326,7 +330,7 @@ class ProxyServer:
         """Add passed-through connections, which no fault can affect, to each fault's counter `unread_pinned`."""
         if connections:
             for fault in faults:
-                fault.effect.add("unread_pinned", connections)
+                fault.effect.add(MissCause.PINNED_CERTIFICATE, connections)
 
     def _refusing_faults(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses_all]

@@ -270,7 +270,7 @@ def test_tls_of_postgresql(raftchaos: Chaos, postgres: int, certificate: dict[st
     with (
         raftchaos.proxy("passed", upstream) as proxy,
         psycopg.connect(dsn(proxy.port, "sslmode=require"), autocommit=True) as connection,
-        pytest.warns(UntouchedFault, match="could not touch 1 connection with TLS"),
+        pytest.warns(UntouchedFault, match="could not affect 1 connection with TLS"),
         proxy.postgresql_error(),
     ):
         connection.execute(write)

@@ -274,7 +274,7 @@ def test_a_program_that_pins_the_certificate_reaches_its_provider_and_the_task_i
         client.close()
     view = cluster.wait_task(task, 20)
     assert view["verdict"] == "inconclusive"
-    assert "could not touch 1 connection whose client refused the certificate of the proxy" in view["reason"]
+    assert "could not affect 1 connection whose client refused the certificate of the proxy" in view["reason"]
     assert "certificate of pay 1 time; connections passed through encrypted: 2" in peer.cli("proxy", "list").stdout
 
 

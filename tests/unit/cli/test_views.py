@@ -25,7 +25,7 @@ from raftchaos.cli.views.progress import (
     select_visible_runs,
     task_progress,
 )
-from raftchaos.cli.views.task import format_active_seconds, format_counters, format_touched, task_exit_code, task_parts
+from raftchaos.cli.views.task import format_active_seconds, format_affected, format_counters, task_exit_code, task_parts
 from raftchaos.errors import NoQuorum, error_classes_by_code
 from raftchaos.model.api.analytics import Estimate, HealthFactor, HealthScore, Impact
 from raftchaos.model.api.cluster import ClusterStatus, NodeCounts, NoticeCounts, Quorum
@@ -41,7 +41,7 @@ def test_a_task_with_its_runs(capsys: pytest.CaptureFixture[str]) -> None:
     text = capsys.readouterr().out
     for word in ("slow [web]", "node-1", "succeeded", "10.2", "requests 9", "observed"):
         assert word in text, word
-    assert format_touched(ended_run) == "7, 1"  # The two faults count different things.
+    assert format_affected(ended_run) == "7, 1"  # The two faults count different things.
     assert format_counters(ended_run) == "requests 9"
 
 

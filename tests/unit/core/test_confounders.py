@@ -18,7 +18,7 @@ from raftchaos.model.reasons.steady_state import (
     OtherTasksActive,
 )
 from raftchaos.model.state.nodes import NodeStatus
-from raftchaos.model.state.resolved import Pod, ResolvedFault
+from raftchaos.model.state.resolved import Pod, PodRule, ResolvedFault, ResolvedOrchestration, ResolvedProbe
 from tests.support.core.assertions import active_run
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.reasons import about_seconds
@@ -124,6 +124,48 @@ def test_concurrent_tasks_are_confounders_even_after_they_have_ended() -> None:
     ended = (driver.result("other").ended_ms - START_MS) / 1000
     assert confounder_between(driver, "long", until=2) == OtherTasksActive(NameSample.from_names(["other"]))
     assert confounder_between(driver, "long", since=ended + 11) is None
+
+
+def pod_experiment(namespace: str, seconds: float, fault_type: str = "latency") -> ResolvedOrchestration:
+    """Return an experiment that belongs to a namespace, and targets one of its pods."""
+    pod = Pod(namespace, "web", f"uid-{namespace}", "web", "n1", (80,))
+    faults = (ResolvedFault(fault_type, {}),)
+    pod_step = step("one", seconds, faults=faults, pod_rules=(PodRule(namespace),), pods=(pod,))
+    return orchestration("parallel", pod_step, namespace=namespace)
+
+
+_UNNAMED_TASK = OtherTasksActive(NameSample((), 1))
+
+
+@pytest.mark.parametrize(
+    ("other", "probed_host", "expected"),
+    [
+        (pod_experiment("bank", 5), "web.shop", None),
+        (pod_experiment("shop", 5), "web.shop", OtherTasksActive(NameSample.from_names(["other"]))),
+        (pod_experiment("bank", 5), "api.bank.svc.cluster.local", _UNNAMED_TASK),
+        (pod_experiment("bank", 5, "cpu_load"), "web.shop", _UNNAMED_TASK),
+        (orchestration("parallel", step("one", 5)), "web.shop", _UNNAMED_TASK),
+    ],
+    ids=["another namespace", "the same namespace", "a probed namespace", "a shared resource", "a node"],
+)
+def test_another_task_is_a_confounder_only_if_it_could_reach_the_service(
+    other: ResolvedOrchestration, probed_host: str, expected: Confounder | None
+) -> None:
+    driver = StateMachineDriver(1)
+    driver.must(driver.registration("n1", incarnation=2, capabilities=["latency", "http_error", "cpu_load"]))
+    driver.nodes["n1"].incarnation = 2
+    driver.pass_time(10)
+    driver.accept("t", pod_experiment("shop", 100, "http_error"))
+    driver.accept("other", other)
+    driver.pass_time(1)
+    http_probe = ResolvedProbe("up", "http", {"url": f"http://{probed_host}:8080/"}, {})
+    task = driver.state.tasks["t"]
+    task = replace(task, orchestration=replace(task.orchestration, steady_state=(http_probe,)))
+    at_ms = driver.now_ms
+    assert any(run.active_ms for run in driver.state.runs_of("other"))
+    assert find_confounder(driver.state, task, driver.state.runs_of("t"), at_ms, at_ms) == expected
+    driver.finish("other")
+    assert find_confounder(driver.state, task, driver.state.runs_of("t"), at_ms, at_ms) == expected
 
 
 @pytest.mark.parametrize("look_only", [True, False])

@@ -1,11 +1,19 @@
-"""Tests of the shortfall between the amount that a fault requested and the amount that it reached."""
+"""Tests of how the counters of a fault are classified, and of when they keep an experiment from passing."""
 
 from __future__ import annotations
 
 import pytest
 
+from raftchaos import limits
 from raftchaos.core.evaluation.fault_coverage import shortfall
-from raftchaos.model.reasons.execution import AmountNotReached
+from raftchaos.core.fsm.commands import RunFinished
+from raftchaos.model.reasons.coverage_text import describe_misses
+from raftchaos.model.reasons.execution import AmountNotReached, FaultFellShort, TargetPartlyMissed
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
+from raftchaos.model.state.statuses import Verdict
+from tests.support.core.assertions import active_run
+from tests.support.core.state_machine_driver import StateMachineDriver
+from tests.support.reasons import assert_reason
 
 
 @pytest.mark.parametrize(
@@ -25,3 +33,36 @@ from raftchaos.model.reasons.execution import AmountNotReached
 )
 def test_shortfall_of_a_fault(fault: str, effect: dict[str, int], expected: AmountNotReached | None) -> None:
     assert shortfall(fault, effect) == expected
+
+
+def test_counters_are_affected_not_matched_or_missed() -> None:
+    effect = {"touched": 5, "requests": 5, "delayedMs": 90, "unmatched": 2, "passed": 1, "unread_tls": 4, "bypassed": 0}
+    assert Coverage.from_effect(effect) == Coverage(5, 3, (Miss(MissCause.TLS, 4),))
+
+
+@pytest.mark.parametrize("cause", MissCause)
+def test_every_cause_can_be_stored_and_described(cause: MissCause) -> None:
+    assert len(cause) <= limits.MAX_EFFECT_NAME_LENGTH
+    assert shortfall("latency", {"touched": 9, cause: 1}) == TargetPartlyMissed((Miss(cause, 1),))
+    assert describe_misses([Miss(cause, 1)])
+
+
+@pytest.mark.parametrize(
+    ("counter", "cause", "sources"),
+    [
+        ("a_new_escape", MissCause.OTHER, ""),
+        ("an_escape_whose_name_is_too_long_to_store", MissCause.OTHER, ""),
+        ("unread_tls", MissCause.TLS, ""),
+        ("budget_blocked", MissCause.DISRUPTION_BUDGET, "from the node"),
+    ],
+)
+def test_a_miss_makes_a_task_inconclusive_however_many_counters_there_are(
+    counter: str, cause: MissCause, sources: str
+) -> None:
+    driver = StateMachineDriver(1)
+    run = active_run(driver)
+    measurements = {f"a{number}_total": 1 for number in range(limits.MAX_EFFECT_COUNTERS)}
+    driver.must(RunFinished(run, "n1", 1, "succeeded", "from the node", [{"touched": 9, **measurements, counter: 2}]))
+    result = driver.finish("t")
+    assert result.verdict is Verdict.INCONCLUSIVE
+    assert_reason(result.explanation, FaultFellShort, shortfall=TargetPartlyMissed((Miss(cause, 2),)), sources=sources)

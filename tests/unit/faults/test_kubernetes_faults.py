@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import threading
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,9 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_kill, remote_journal
-from raftchaos.kubernetes import Json, Kubernetes
+from raftchaos.faults.kubernetes.pod_watcher import fetch_pod_health
+from raftchaos.kubernetes import Json, Kubernetes, error_from_response
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 
@@ -31,14 +34,19 @@ class FakeApiServer:
 
     def __init__(self) -> None:
         self.requests: Counter[str] = Counter()
+        self.responses: dict[str, Json] = {
+            "GET worker": NODE,
+            "GET pods": {"items": PODS},
+            "GET web-0": PODS[0],
+            "GET shop": SHOP,
+        }
         self.before: Callable[[str, str], None] = lambda method, path: None
 
     def request(self, method: str, path: str, body: object = None, content_type: str = "") -> Json:
         request = f"{method} {path.rpartition('/')[2].partition('?')[0]}"
         self.requests[request] += 1
         self.before(method, path)
-        responses = {"GET worker": NODE, "GET pods": {"items": PODS}, "GET web-0": PODS[0], "GET shop": SHOP}
-        return responses.get(request, {})
+        return self.responses.get(request, {})
 
 
 @pytest.fixture
@@ -76,6 +84,59 @@ async def test_a_drain_that_is_reverted_evicts_no_more_pods(server: FakeApiServe
     reverted.set()
     assert await checking == {}
     assert server.requests["POST eviction"] == 1
+
+
+async def drain_once(host: Host, node: NodeContext) -> tuple[Coverage, Sequence[str]]:
+    """Make one attempt to drain the node, and return the coverage and the sources of the misses."""
+    fault = node_drain.make(host)
+    (target,) = fault.resolve(fault.decode({}), node)
+    fault.undo_steps("run#0", target)
+    await fault.inject("run#0", target, fault.decode({}), 1, 0.0)
+    await fault.ended_early()
+    return Coverage.from_effect(await fault.revert("run#0", target)), fault.miss_sources("run#0", target)
+
+
+async def test_a_drain_reports_the_pods_that_stayed_and_names_their_budget(server: FakeApiServer, host: Host) -> None:
+    cause = {
+        "reason": "DisruptionBudget",
+        "message": "The disruption budget web needs 1 healthy pods and has 1 currently",
+    }
+    refusal = {
+        "message": "Cannot evict pod as it would violate the pod's disruption budget.",
+        "details": {"causes": [cause]},
+    }
+
+    def refuse(_: str, path: str) -> None:
+        if path.endswith("/web-0/eviction"):
+            raise error_from_response(429, json.dumps(refusal).encode())
+        if path.endswith("/web-1/eviction"):
+            raise error_from_response(403, b"")
+
+    server.before = refuse
+    coverage, sources = await drain_once(host, NodeContext("node-1", ()))
+    assert coverage == Coverage(1, 0, (Miss(MissCause.DISRUPTION_BUDGET, 1), Miss(MissCause.EVICTION_FAILED, 1)))
+    assert "shop/web" in sources[0]
+
+
+@pytest.mark.parametrize(("consent", "protected_namespaces"), [("disabled", ()), ("enabled", ("late",))])
+async def test_a_drain_spares_a_late_pod_whose_namespace_opts_out_or_is_protected(
+    server: FakeApiServer, host: Host, consent: str, protected_namespaces: tuple[str, ...]
+) -> None:
+    late_pod = {"metadata": {"name": "db", "namespace": "late", "uid": "uid-late"}}
+    server.responses["GET pods"] = {"items": [late_pod, *PODS]}
+    server.responses["GET late"] = {"metadata": {"name": "late", "annotations": {"raftchaos.io/chaos": consent}}}
+    coverage, _ = await drain_once(host, NodeContext("node-1", (), protected_namespaces=protected_namespaces))
+    assert coverage == Coverage(len(PODS), 1, ())
+    assert server.requests["POST eviction"] == len(PODS)
+
+
+def test_the_watcher_sees_a_pod_that_is_being_deleted_as_not_ready(server: FakeApiServer) -> None:
+    pod = Pod("shop", "web-0", "uid-0", "app", "node-1")
+    status = {"conditions": [{"type": "Ready", "status": "True"}]}
+    server.responses["GET web-0"] = {"metadata": {"uid": "uid-0"}, "status": status}
+    assert fetch_pod_health(pod) == (True, 0)
+    server.responses["GET web-0"]["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z"
+    assert fetch_pod_health(pod) == (False, 0)
 
 
 def test_the_remote_undo_record_is_kept_until_the_change_is_reverted(server: FakeApiServer, host: Host) -> None:

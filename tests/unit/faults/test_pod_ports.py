@@ -6,6 +6,7 @@ import asyncio
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -18,12 +19,15 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import inbound_redirect
 from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.faults.kubernetes.port_state import PodPort
-from raftchaos.faults.network import netns, target_resolver
+from raftchaos.faults.kubernetes.unredirected import UnredirectedConnections
+from raftchaos.faults.network import netns, sock_diag, target_resolver
 from raftchaos.faults.network.netns import CommandError, NetNamespace
 from raftchaos.faults.proxy.managed import build_proxy_fault
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from tests.support.waiting import until
 
 
 async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
@@ -149,3 +153,22 @@ def test_pods_with_truncated_names_do_not_share_a_proxy(data_dir: Path, reached:
     )
     pods = [Pod("shop", name, "2", "app", "node-1") for name in ("web-ff81d0f447", "web-69d19deb1c")]
     assert len(set(redirector.resolve_calls(pods, f"{'a' * 60}.localhost", terminate_tls=False))) == 2
+
+
+async def test_a_connection_that_predates_the_redirect_is_a_miss_if_it_is_still_used() -> None:
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as busy_client,
+        server.accept()[0] as busy_connection,
+        socket.create_connection(server.getsockname()),
+        server.accept()[0],
+    ):
+        port = server.getsockname()[1]
+        assert not (await UnredirectedConnections.find(netns.own_namespace(), port)).handles, "they are within the pod"
+        handles = frozenset(tcp.handle for tcp in sock_diag.list_established() if tcp.local.port == port)
+        unredirected = UnredirectedConnections(netns.own_namespace(), handles, time.monotonic())
+        await until(lambda: time.monotonic() > unredirected.found_at + 2 * sock_diag._IN_FLIGHT_SECONDS)
+        assert await unredirected.count_used() == {}
+        busy_client.sendall(b"x")
+        busy_connection.recv(1)
+        assert await unredirected.count_used() == {MissCause.ALREADY_CONNECTED: 1}

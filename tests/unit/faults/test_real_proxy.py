@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import PIPE
 from typing import Any
 
 import pytest
@@ -19,9 +21,12 @@ from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.journal.offline_revert import OfflineRevertResult, revert_all
 from raftchaos.faults.journal.store import UndoJournal
+from raftchaos.faults.network import sock_diag
+from raftchaos.faults.proxy import bypass
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.validator import parse_model_or_raise
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.faults.executor_driver import undo_open_records
@@ -44,7 +49,7 @@ class ProxiedService:
         self.data_dir = data_dir
         self.proxy = ProxySupervisor(data_dir / "proxy", CLOCK)
         self.proxies = ProxyManager(data_dir, control=self.proxy)
-        host = Host(proxy=self.proxy, data_dir=data_dir)
+        host = Host(proxy=self.proxy, data_dir=data_dir, proxy_route=self.proxies.route)
         faults = {
             name: build_fault(host, name)
             for name in ("http_error", "latency", "reset_peer", "bandwidth", "limit_data", "http_modify")
@@ -105,6 +110,11 @@ async def stage(data_dir: Path) -> AsyncIterator[ProxiedService]:
     await service.close()
 
 
+async def revert_and_get_misses(stage: ProxiedService) -> tuple[Miss, ...]:
+    (effect,) = (await stage.executor.revert(RUN)).effects
+    return Coverage.from_effect(effect).could_not_be_affected
+
+
 FAULT_CASES = [("latency", {"latencyMs": 300.0}), ("http_error", {"statusCode": 503}), ("reset_peer", {})]
 
 
@@ -159,11 +169,7 @@ async def test_an_active_fault_can_be_reverted_manually(stage: ProxiedService) -
 async def test_an_http_fault_reports_a_protocol_that_it_cannot_parse(stage: ProxiedService) -> None:
     await stage.start("http_error")
     await stage.get(before=b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
-    await stage.executor.revert(RUN)
-    assert (
-        stage.executor.describe_ineffective_faults(RUN)
-        == "proxy web relays HTTP/2, in which http_error sees no request"
-    )
+    assert await revert_and_get_misses(stage) == (Miss(MissCause.HTTP2, 1),)
 
 
 @pytest.mark.parametrize(
@@ -238,17 +244,14 @@ async def test_unparsable_requests_are_reported_even_if_the_fault_affected_other
     await stage.get(before=b"POST / HTTP/1.1\r\nContent-Length: 0\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
     await stage.get()
     await stage.executor.revert(RUN)
-    expected = "could not parse 2 requests after a message with an ambiguous length"
+    expected = "the fault could not affect 2 requests after a message with an ambiguous length"
     assert stage.executor.describe_ineffective_faults(RUN) == expected
 
 
 async def test_an_http_fault_is_refused_where_tls_hides_the_requests(stage: ProxiedService) -> None:
     await stage.start("http_error")
     assert (await stage.get(before=b"\x16\x03\x01"))[0] == "200"
-    await stage.executor.revert(RUN)
-    assert (
-        stage.executor.describe_ineffective_faults(RUN) == "proxy web relays TLS, in which http_error sees no request"
-    )
+    assert await revert_and_get_misses(stage) == (Miss(MissCause.TLS, 1),)
     http_error = one_step("http_error", {})
     slow_cart = one_step("latency", {"match": {"path": "/cart"}})
     for step in (http_error, slow_cart):
@@ -257,3 +260,58 @@ async def test_an_http_fault_is_refused_where_tls_hides_the_requests(stage: Prox
     assert await stage.executor.resolve(one_step("latency", {})) == ("proxy:web",)
     await stage.get()
     assert await stage.executor.resolve(http_error) == ("proxy:web",), "some clients speak without TLS"
+
+
+_CLIENT_SCRIPT = """
+import socket, sys
+connections = [socket.create_connection(("127.0.0.1", int(port))) for port in sys.argv[1:]]
+print("connected", flush=True)
+for _ in sys.stdin:
+    connections[-1].sendall(b"x")
+    print(connections[-1].recv(1), flush=True)
+"""
+"""A client that connects to all of the given ports, and uses the last connection for each line of its input."""
+
+
+@pytest.mark.parametrize(
+    ("uses_proxy", "uses_direct_connection", "is_bypass"),
+    [(True, True, True), (False, True, False), (True, False, False)],
+    ids=["a client of the proxy", "an unrelated program", "an idle connection"],
+)
+async def test_a_direct_connection_is_a_miss_if_a_client_of_the_proxy_uses_it(
+    stage: ProxiedService,
+    monkeypatch: pytest.MonkeyPatch,
+    uses_proxy: bool,
+    uses_direct_connection: bool,
+    is_bypass: bool,
+) -> None:
+    async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            while data := await reader.read(1):
+                writer.write(data)
+
+    monkeypatch.setattr(bypass, "_INSPECTION_TIMEOUT_SECONDS", 10)
+    async with await asyncio.start_server(echo, "127.0.0.1", 0) as server:
+        upstream_port = server.sockets[0].getsockname()[1]
+        _, proxy_port = parse_address(
+            (await stage.proxies.add("db", "127.0.0.1:0", f"localhost:{upstream_port}")).listen
+        )
+        ports = [proxy_port, upstream_port] if uses_proxy else [upstream_port]
+        client = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", _CLIENT_SCRIPT, *map(str, ports), stdin=PIPE, stdout=PIPE
+        )
+        try:
+            await client.stdout.readline()
+            await stage.start("reset_peer", proxy="db")
+            # Data that arrives right after the injection is not held against the fault.
+            deadline = CLOCK.boot() + 2 * sock_diag._IN_FLIGHT_SECONDS
+            while uses_direct_connection and CLOCK.boot() < deadline:
+                client.stdin.write(b"\n")
+                await client.stdout.readline()
+            await until(lambda: CLOCK.boot() >= deadline)
+            misses = await revert_and_get_misses(stage)
+        finally:
+            client.stdin.close()
+            await client.communicate()
+    assert misses == ((Miss(MissCause.PROXY_BYPASSED, 1),) if is_bypass else ())
+    assert (f"process {client.pid} " in (stage.executor.describe_ineffective_faults(RUN) or "")) is is_bypass

@@ -12,6 +12,7 @@ from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.reasons.sentences import describe, describe_explanation
+from raftchaos.model.state.coverage import Miss, MissCause
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack, unpack
 from tests.support.probe_results import STATUS_503
@@ -106,6 +107,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (
         steady_state.OtherTasksActive(NameSample.from_names(["other"])),
         "faults of 'other' were active at that time or just before",
+    ),
+    (
+        steady_state.OtherTasksActive(NameSample((), 2)),
+        "faults of 2 experiments outside this namespace were active at that time or just before",
     ),
     (
         steady_state.DuringFaults(
@@ -282,9 +287,22 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "disk_fill of the step 'one' reached 0.4 % of the requested disk space on n1",
     ),
     (
-        execution.FaultFellShort("redis_error", "one", "n1", execution.ConnectionsUnreadable({"unread_compressed": 2})),
-        "redis_error of the step 'one' could not touch 2 connections with compression (turn it off in the client) "
+        execution.FaultFellShort(
+            "redis_error", "one", "n1", execution.TargetPartlyMissed((Miss(MissCause.COMPRESSION, 2),))
+        ),
+        "redis_error of the step 'one' could not affect 2 connections with compression (turn it off in the client) "
         "on n1",
+    ),
+    (
+        execution.FaultFellShort(
+            "node_drain",
+            "one",
+            "n1",
+            execution.TargetPartlyMissed((Miss(MissCause.DISRUPTION_BUDGET, 1),)),
+            "blocked by the disruption budget shop/web",
+        ),
+        "node_drain of the step 'one' could not affect 1 pod that a disruption budget kept in place on n1: "
+        "blocked by the disruption budget shop/web",
     ),
     (execution.FaultTouchedNothing("latency", "one", "idle"), "latency of the step 'one' touched nothing: idle"),
     (

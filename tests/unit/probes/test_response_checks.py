@@ -222,6 +222,12 @@ def test_pods_that_are_not_ready() -> None:
     assert prober.check_pods([pod("a"), pod("b", ready=False)]) == CountOutOfRange("unreadyPods", 1, maximum=0)
 
 
+def test_a_pod_that_is_being_deleted_is_not_ready() -> None:
+    prober = KubernetesProber(KubernetesParameters(), KubernetesExpected(ready_at_least=1), DirectAccess(ProbePolicy()))
+    terminating = {**pod("a"), "metadata": {"uid": "a", "deletionTimestamp": "2026-01-01T00:00:00Z"}}
+    assert prober.check_pods([terminating]) == CountOutOfRange("readyPods", 0, minimum=1)
+
+
 def test_ready_pods_and_their_restarts_since_the_first_check() -> None:
     expect = KubernetesExpected(ready_at_least=2, restarts_at_most=1)
     prober = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))

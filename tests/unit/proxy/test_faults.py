@@ -136,7 +136,7 @@ async def test_http_error_reports_no_effect_on_other_protocols(world: ProxyProce
     reader, writer = await world.connect("echo")
     writer.write(b"\x16\x03\x01\x00\x05hello")
     assert await reader.readexactly(10) == b"\x16\x03\x01\x00\x05hello"
-    assert await world.process.revert(run) == {"touched": 0, "skipped_tls": 1}
+    assert await world.process.revert(run) == {"touched": 0, "unread_tls": 1}
 
 
 async def test_reset_peer(world: ProxyProcessDriver) -> None:

@@ -190,7 +190,7 @@ def test_traffic_that_is_not_grpc_is_unaffected() -> None:
     grpc.pump()
     assert grpc.got[1][stream].ended
     assert error.effect.report() == {"touched": 0, "unmatched": 1}
-    for first, counter in ((b"\x16\x03\x01", "skipped_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
+    for first, counter in ((b"\x16\x03\x01", "unread_tls"), (b"SSH-2.0\r\n", "skipped_not_http")):
         other = fault("grpc")
         driver = EngineDriver([other])
         driver.client(first)
@@ -242,7 +242,7 @@ def test_protocol_violations_are_relayed_unchanged(touched: bool) -> None:
     grpc.driver.service(b"nothing of sense")
     assert grpc.driver.sent[UPSTREAM][before[0] :] == bad + b"more"
     assert grpc.driver.sent[DOWNSTREAM][before[1] :] == b"nothing of sense"
-    assert error.effect.report() == {"touched": 0, "unmatched": 1, "skipped_not_http": 1}
+    assert error.effect.report() == {"touched": 0, "unmatched": 1, "unread_other": 1}
 
 
 def test_streams_beyond_the_tracking_limit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,8 +14,7 @@ import pytest
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.model.catalog_text import explain_no_effect
-from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
@@ -133,8 +132,6 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
                 await get_over_tls(proxy, None)
             await until(lambda: proxy.plane.stats()["pay"].distrusted == 1)
             effect = proxy.plane.revert(["a#0@pay"])["a#0@pay"]
-            assert explain_no_effect(FAULTS["http_error"], "proxy:pay", effect) == (
-                "clients refused the certificate of the proxy 1 time"
-            )
+            assert Coverage.from_effect(effect).could_not_be_affected == (Miss(MissCause.CERTIFICATE_REJECTED, 1),)
 
     run_in_proxy_loop(check())

@@ -12,7 +12,8 @@ import ssl
 import pytest
 
 from raftchaos.core.evaluation.fault_coverage import shortfall
-from raftchaos.model.reasons.execution import ConnectionsUnreadable
+from raftchaos.model.reasons.execution import TargetPartlyMissed
+from raftchaos.model.state.coverage import Miss, MissCause
 from raftchaos.proxy.tls.starttls import StartTlsSession
 from tests.support.protocols.mysql_wire import mysql_packet
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
@@ -144,5 +145,5 @@ def test_an_encrypted_connection_is_reported_as_a_shortfall(fault_first: bool) -
     plain.client(postgresql_message(b"Q", b"delete from orders\0"))
     effect = postgresql_fault.effect.report()
     assert effect["touched"] == 1
-    assert shortfall("postgresql_error", effect) == ConnectionsUnreadable({"unread_tls": 1})
+    assert shortfall("postgresql_error", effect) == TargetPartlyMissed((Miss(MissCause.TLS, 1),))
     assert not shortfall("redis_error", redis_fault.effect.report())

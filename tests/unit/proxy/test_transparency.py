@@ -10,7 +10,7 @@ import pytest
 from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.catalog_text import describe_missed_traffic
+from raftchaos.model.state.coverage import MissCause, miss_cause
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.http1.framing import UNPARSED_OTHER_COUNTER
@@ -265,7 +265,7 @@ def test_a_run_keeps_each_reason() -> None:
         UNPARSED_OTHER_COUNTER,
     ):
         assert len(reason) <= limits.MAX_EFFECT_NAME_LENGTH, "a longer name would be dropped silently"
-        assert describe_missed_traffic({reason: 3}).startswith("could not parse 3 requests after ")
+        assert miss_cause(reason) is MissCause(reason)
 
 
 @pytest.mark.parametrize(

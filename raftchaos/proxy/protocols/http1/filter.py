@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -204,8 +205,8 @@ class Http1Filter(Http1Tracker):
         parsed_head = exchange.head if direction == UPSTREAM else (exchange.response or exchange.head)
         if not parsed_head.well_formed:
             for toxic in edits:
-                # A malformed head is not edited. Each fault counts the message as "unchanged".
-                toxic.on_unsupported_traffic("unchanged")
+                # A malformed head is not edited. Each fault counts the message as a miss.
+                toxic.on_unsupported_traffic(MissCause.AMBIGUOUS_HEAD)
             return head
         if direction == UPSTREAM:
             body = request_body(exchange.head)
@@ -394,7 +395,7 @@ class Http1Filter(Http1Tracker):
             for toxic in self._all_toxics:
                 # A *call* is an HTTP/2 request with its response.
                 if toxic.acts_on_calls:
-                    toxic.on_unsupported_traffic("skipped_not_http")
+                    toxic.on_unsupported_traffic(MissCause.UNKNOWN_BYTES)
 
     def _upgrade(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
         """Switch protocols, and forward the data that the client has already sent in the new one."""

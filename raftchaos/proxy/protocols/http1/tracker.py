@@ -19,12 +19,13 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftchaos import limits
+from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.base import ProtocolFilter
-from raftchaos.proxy.protocols.detect import SKIPPED_NOT_HTTP, SKIPPED_TLS, detect_protocol
+from raftchaos.proxy.protocols.detect import detect_protocol
 from raftchaos.proxy.protocols.http1.framing import (
     HEAD,
     RAW,
@@ -404,9 +405,11 @@ class Http1Tracker:
         client_data = self._stop_parsing_http(DOWNSTREAM, b"")
         self._pipeline.opaque_timer = None
         if fragment.exchange is not None and is_websocket_upgrade(fragment.exchange):
-            self.non_http_counter = "skipped_websock"
+            self.non_http_counter = OTHER_PROTOCOL_COUNTERS["websocket"]
             self._filter = WebSocketFilter(fragment.exchange, self._pipeline)
             self._stats.current_second.record_upgrade("websocket")
+        else:  # The connection may still carry HTTP requests, which the proxy can no longer see.
+            self.non_http_counter = MissCause.TUNNEL
         return client_data
 
     def _stop_parsing_http(self, direction: int, data: bytes) -> bytes:
@@ -418,12 +421,12 @@ class Http1Tracker:
         client_data = self._requests.buffer
         is_before_first_request = self._requests.request_count == 0
         oldest_request_time = self._exchanges[0].started_at if self._exchanges else 0.0
-        self.non_http_counter = SKIPPED_NOT_HTTP
+        self.non_http_counter = NOT_HTTP_COUNTER
         if is_before_first_request:
             self.non_http_counter, self._filter = detect_protocol(
                 direction, data, client_data, self._pipeline, self._stats
             )
-        if self.non_http_counter == SKIPPED_NOT_HTTP:
+        if self.non_http_counter == NOT_HTTP_COUNTER:
             self.unparsed_counter = self._requests.unparsable_counter
             if not self.unparsed_counter and not is_before_first_request:
                 self.unparsed_counter = self._responses.unparsable_counter
@@ -438,7 +441,7 @@ class Http1Tracker:
             self._pipeline.opaque_timer = None
         elif self._pipeline.opaque_timer is None:
             self._pipeline.opaque_timer = timer = OpaqueExchangeTimer(
-                self._stats.current_second, tls=self.non_http_counter == SKIPPED_TLS
+                self._stats.current_second, tls=self.non_http_counter == MissCause.TLS
             )
             self._stats.current_second.service_speaks_first |= (
                 is_before_first_request and direction == DOWNSTREAM and not client_data

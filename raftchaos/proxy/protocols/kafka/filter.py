@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -234,7 +235,7 @@ class KafkaFilter(RequestResponseFilter):
                     continue
             except ProtocolError:
                 # This counter records the Kafka messages that a fault could not decode.
-                toxic.on_unsupported_traffic("unfollowed_kafka")
+                toxic.on_unsupported_traffic(MissCause.KAFKA_MESSAGE)
                 continue
             change = next_change
             if change.rewrite_response:
@@ -294,7 +295,7 @@ class KafkaFilter(RequestResponseFilter):
                 response = rewrite(response, now)
         except ProtocolError:
             for toxic in self._toxics_for_api(pending.request.key):
-                toxic.on_unsupported_traffic("unfollowed_kafka")
+                toxic.on_unsupported_traffic(MissCause.KAFKA_MESSAGE)
         return response
 
     def _take_local_responses(self, now: float) -> bytes:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
@@ -152,7 +153,7 @@ class MySqlFilter(RequestResponseFilter):
             unsupported_flags = capability_flags & (_CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM)
             if unsupported_flags:
                 # The argument names the counter of connections that cannot be parsed for this reason.
-                raise ProtocolError("unread_tls" if unsupported_flags & _CLIENT_SSL else "unread_compressed")
+                raise ProtocolError(MissCause.TLS if unsupported_flags & _CLIENT_SSL else MissCause.COMPRESSION)
             self._awaits_login_result = True
         elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
             self._prepared_statements.pop(request.payload[1:5], None)

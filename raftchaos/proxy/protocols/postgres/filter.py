@@ -18,6 +18,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
@@ -151,7 +152,7 @@ class PostgresFilter(RequestResponseFilter):
             # The server accepts TLS (S) or GSSAPI encryption (G).
             if data[:1] in (b"S", b"G"):
                 # The argument names the counter of connections that are encrypted.
-                raise ProtocolError("unread_tls")
+                raise ProtocolError(MissCause.TLS)
         previous_tail = self._server_tail
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
         if len(self.command_timer.pending_requests) > 1:  # In a pipeline, responses can end anywhere in the data.

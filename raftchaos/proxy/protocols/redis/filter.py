@@ -53,7 +53,7 @@ _UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
 Of the CLIENT subcommands, only CLIENT REPLY has this effect.
 """
 
-_SUBSCRIBED_COUNTER: Final = "unread_subscribed"
+_SUBSCRIBED_COUNTER: Final = "subscribed"
 """The name of the counter for connections that are no longer parsed because the client has become a subscriber.
 
 MONITOR, SYNC and PSYNC count as subscriptions too.

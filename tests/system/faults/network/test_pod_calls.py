@@ -31,7 +31,7 @@ from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import outbound_redirect
 from raftchaos.faults.network import host_resolver, netns, nftables, target_resolver
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.model.catalog_text import explain_no_effect
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.host.fault_driver import FaultDriver
@@ -199,10 +199,8 @@ async def test_the_run_reports_connections_that_escape_the_fault(world: PodEnvir
     fault = world.fault("http_error", statusCode=503)
     await fault.inject()
     assert await asyncio.to_thread(get_status, unknown) == 200
-    explanation = explain_no_effect(None, fault.targets[0], await fault.revert())
-    assert (
-        explanation == "calls may have escaped the fault on 1 connection that the pod had opened before the fault began"
-    )
+    coverage = Coverage.from_effect(await fault.revert())
+    assert coverage.could_not_be_affected == (Miss(MissCause.OUTBOUND_NOT_REDIRECTED, 1),)
     assert get_status(unknown) == 200
 
 
@@ -225,8 +223,8 @@ async def test_a_pod_that_pins_the_certificate_reaches_its_provider_and_the_run_
         while not (await fault.effects()).get("unread_pinned"):  # noqa: ASYNC110 - another process counts it
             await asyncio.sleep(0.02)
     assert [world.request(pinned=True) for _ in range(3)] == [200] * 3
-    explanation = explain_no_effect(None, fault.targets[0], await fault.revert())
-    assert explanation == "the fault could not touch 4 connections whose client refused the certificate of the proxy"
+    coverage = Coverage.from_effect(await fault.revert())
+    assert Miss(MissCause.PINNED_CERTIFICATE, 4) in coverage.could_not_be_affected
 
 
 async def test_the_sidecar_of_a_mesh_gets_each_call_first_and_once(world: PodEnvironment) -> None:

@@ -174,7 +174,7 @@ async def test_connection_refused_closes_the_port_after_the_first_client_and_kee
     writer.write(b"\x00")
     assert await reader.read(1) == b"\x00"
     assert (await world.get())[0] == 200, "the other proxy listens"
-    assert await world.process.revert(run) == {"touched": 1, "connections": 1}
+    assert await world.process.revert(run) == {"touched": 1, "connections": 1, "already_open": 1}
     assert world.ports["echo"] in listening_ports()
     assert await echo_seconds(world) < SLACK_SECONDS
 
