@@ -16,6 +16,7 @@ import click
 from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
+from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts
@@ -179,7 +180,7 @@ def inject(
         return 0 if preview.accepted else Refused.spec.exit_code
     view = call_peer(peers, lambda client: _inject(client, document, wait=wait))
     if wait:
-        show(output, view, *task_parts(view))
+        show(output, view, *task_parts(view, report_to_show(peers, output, view)))
         return task_exit_code(view)
     task_id = view.id
     show(output, view, f"submitted {task_id}", f"`raftchaos fault revert {task_id}` reverts it early")

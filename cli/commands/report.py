@@ -75,6 +75,7 @@ def command(
         emit(report_text([report], report_format or "markdown"))
     for file in files:
         write_reports([report], file, report_format)
+        print_note(f"wrote {file}")
 
 
 def _print_regression_experiment(report: TaskReport, weak_spot_number: int) -> None:

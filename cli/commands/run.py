@@ -29,6 +29,8 @@ from raftchaos.cli.views.output import escape, print_note, quoted_command, show
 from raftchaos.errors import RaftchaosError, Refused, UsageError
 
 if TYPE_CHECKING:
+    from rich.console import RenderableType
+
     from raftchaos.client import Client
     from raftchaos.model.api.schedules import ScheduleView
     from raftchaos.model.api.tasks import PreviewAnswer, TaskView
@@ -139,7 +141,7 @@ def command(
         show(output, {"tasks": views}, *(f"submitted {view.id}" for view in views))
         return 0
     from raftchaos.cli.hints import collect_corrections
-    from raftchaos.cli.views.task import task_exit_code, task_parts
+    from raftchaos.cli.views.task import task_exit_code
 
     finished_tasks: list[TaskView] = []
     wait_options = WaitOptions(timeout, keep_running, together, reports)
@@ -156,11 +158,25 @@ def command(
         if finished_tasks and output == "table":
             show(output, None, verdicts_table(finished_tasks))
         raise
-    parts = task_parts(finished_tasks[0]) if len(finished_tasks) == 1 else [verdicts_table(finished_tasks)]
-    show(output, {"tasks": finished_tasks}, *parts)
+    show(output, {"tasks": finished_tasks}, *_result_parts(peers, output, finished_tasks))
     for correction in correction_hints:
         print_note(f"hint: {correction}, then run it again: {quoted_command()}")
     return max((task_exit_code(view) for view in finished_tasks), key=EXIT_CODES_BY_SEVERITY.index)
+
+
+def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:
+    """Return the details of a single task, or the verdicts of several tasks followed by the causes of the failures."""
+    from raftchaos.cli.task_reports import report_to_show
+    from raftchaos.cli.views.task import diagnosis_parts, task_parts
+    from raftchaos.model.state.statuses import Verdict
+
+    if len(tasks) == 1:
+        return task_parts(tasks[0], report_to_show(peers, output, tasks[0]))
+    parts: list[RenderableType] = [verdicts_table(tasks)]
+    for task in tasks:
+        if task.verdict is Verdict.FAILED and (diagnoses := diagnosis_parts(report_to_show(peers, output, task))):
+            parts += [f"[bold]{escape(task.name)}[/]", *diagnoses]
+    return parts
 
 
 def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:

@@ -17,6 +17,7 @@ from raftchaos import limits
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.task_reports import report_to_show
 from raftchaos.cli.views.output import emit, escape, show, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts, tasks_table
 
@@ -76,7 +77,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
         return await client.with_findings(await with_task_id(client, task, client.task))
 
     view = call_peer(peers, fetch_with_findings)
-    show(output, view, *task_parts(view, verbose=verbose))
+    show(output, view, *task_parts(view, report_to_show(peers, output, view), verbose=verbose))
 
 
 @command.command("watch")
@@ -101,7 +102,7 @@ def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     view = call_peer(
         peers, lambda client: with_task_id(client, task, lambda task_id: watch_task(client, task_id, timeout))
     )
-    show(output, view, *task_parts(view))
+    show(output, view, *task_parts(view, report_to_show(peers, output, view)))
     return task_exit_code(view)
 
 

@@ -53,6 +53,7 @@ STATUS_STYLES = {
     "bad": "red",
     "failed": "red",
     "aborted": "red",
+    "stopped early": "yellow",
     "revertFailed": "bold red",
 }
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
 from raftchaos.cli.views.task import current_activity, is_uneventful_exploration, runs_of
-from raftchaos.model.explanations import explain_run_reason
+from raftchaos.model.explanations import explain_run_reason, status_label
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 
@@ -121,7 +121,7 @@ class LineDisplay:
             has_requests = view.findings.requests > 0
             self._print_if_changed("search", f"{interval_number} {has_requests}", line)
         if has_ended:  # The runs ended before the task, so they are printed first.
-            self._print_if_changed("task", view.status, f"task {view.id}: {view.status}")
+            self._print_if_changed("task", view.status, f"task {view.id}: {status_label(view.status)}")
 
     def _print_if_changed(self, key: str, status: str, line: str) -> None:
         if self._printed_statuses.get(key) != status:

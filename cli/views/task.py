@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from raftchaos.cli.views.output import colorize, escape, format_age, table
-from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, typical_causes
+from raftchaos.model.explanations import explain_run_reason, explain_task, explain_verdict, status_label
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import (
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.cli.views.output import TableContent
+    from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.tasks import (
         PlannedStep,
         PreviewAnswer,
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
         TaskRow,
         TaskView,
     )
+    from raftchaos.report.tables import Table
 
 LATE_REPORT_SECONDS = 5.0
 """If a run's end is reported this long after it was due, its node is assumed to have lost contact with the cluster."""
@@ -82,7 +84,7 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
         rows.add_row(
             escape(task.id),
             escape(task.mode),
-            colorize(task.status),
+            colorize(status_label(task.status)),
             colorize(task.verdict),
             f"{task.current_step}/{task.step_count}" if task.step_count else "-",
             escape(", ".join(task.targets)),
@@ -91,12 +93,14 @@ def tasks_table(tasks: Sequence[TaskRow]) -> TableContent:
     return rows
 
 
-def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]:
-    """Return the parts that describe a task: a heading, its runs, the probes' results, and the verdict.
+def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: bool = False) -> list[RenderableType]:
+    """Return the parts that describe a task: what clients saw, its runs, the verdict, and what to fix.
 
-    With `verbose`, the table of runs includes all counters of each fault.
+    Args:
+        report: The report of the finished task. Without it, only the probes' stored totals can be shown.
+        verbose: Whether the table of runs includes all counters of each fault.
     """
-    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(view.status)}"
+    heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(status_label(view.status))}"
     if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
         heading += f" ({escape(activity)})"
     numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
@@ -140,13 +144,14 @@ def task_parts(view: TaskView, *, verbose: bool = False) -> list[RenderableType]
         heading,
         *_approval_part(view),
         *disabled_safety_nets_part(view),
+        *(_report_parts(report) if report and report.experiment else _stored_probe_parts(view)),
         *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
     # `view.shed` names the details that were dropped from the stored task to limit its size.
     if dropped_details := view.shed:
         parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
-    return [*parts, *_service_parts(view), *search_parts(view), *_verdict_part(view)]
+    return [*parts, *_assertion_parts(view), *search_parts(view), *_verdict_part(view), *diagnosis_parts(report)]
 
 
 def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
@@ -171,30 +176,60 @@ def mode_suffix(view: TaskView | PreviewAnswer) -> str:
     return f" ({escape(view.mode)})" if len(view.targets) > 1 else ""
 
 
-def _service_parts(view: TaskView) -> list[RenderableType]:
-    """Return the results of the probes and assertions, and the traffic through the proxies.
+def _report_parts(report: TaskReport) -> list[RenderableType]:
+    """Return the tables of what clients saw, and of the calls through the other proxies."""
+    from raftchaos.report.tables import clients_table, dependencies_table
 
-    Return no parts if the verdict is `observed`. Such a task has no probes, and the explanation of its verdict already
-    describes the traffic.
-    """
-    if view.service is None or view.verdict == Verdict.OBSERVED:
+    return [*_totals_parts(clients_table(report).without_details()), *_totals_parts(dependencies_table(report))]
+
+
+def _totals_parts(totals: Table) -> list[RenderableType]:
+    """Return a table of the report with its notes. The first cell is shown only where it changes."""
+    if not totals.rows:
         return []
-    numeric_columns = ["answers", "wrong"]
+    _, phase_header, *numeric_headers = totals.headers
+    rows = table(*totals.headers, right=numeric_headers, no_wrap=[phase_header])
+    previous_subject = ""
+    for subject, *cells in totals.rows:
+        # An empty cell would be shown as a dash.
+        texts = [" " if subject == previous_subject else subject, *cells]
+        rows.add_row(*(escape(text.replace("\N{NO-BREAK SPACE}", " ")) for text in texts))
+        previous_subject = subject
+    return [rows, *(f"[dim]{escape(note)}[/]" for note in totals.notes)]
+
+
+def _stored_probe_parts(view: TaskView) -> list[RenderableType]:
+    """Return the results of the probes as the cluster stores them with the task."""
+    if view.service is None or not view.service.probes:
+        return []
+    numeric_columns = ["checks in all", "failed"]
     if any(probe.unknown for probe in view.service.probes):
-        numeric_columns.append("not asked")
+        numeric_columns.append("could not run")
     rows = table("probe", *numeric_columns, right=numeric_columns)
     for probe in view.service.probes:
         # `asked` counts all checks, `bad` the failed checks, and `unknown` the checks that could not run.
         counts = (probe.asked, probe.bad, probe.unknown)
         rows.add_row(escape(probe.name), *map(str, counts[: len(numeric_columns)]))
-    # `clients` is a sentence about what the service's clients experienced during the faults.
-    traffic_lines = [f"requests through the proxies: {escape(view.service.clients)}"] if view.service.clients else []
+    return [rows, *latency_part(view.service.probes)]
+
+
+def _assertion_parts(view: TaskView) -> list[RenderableType]:
+    """Return a line for each assertion, unless the verdict is `observed`, whose explanation already covers them."""
+    if view.service is None or view.verdict == Verdict.OBSERVED:
+        return []
     # `held` is an assertion's result (None if unknown), and `told` is a sentence with the actual and expected values.
-    assertion_lines = (
+    return [
         f"assertion {colorize(_ASSERTION_VERDICTS[assertion.held])}: {escape(assertion.told)}"
         for assertion in view.service.assertions
-    )
-    return [*([rows] if rows.row_count else []), *latency_part(view.service.probes), *traffic_lines, *assertion_lines]
+    ]
+
+
+def diagnosis_parts(report: TaskReport | None) -> list[RenderableType]:
+    """Return two lines for each diagnosis of a failed task: why it failed, and what to change."""
+    parts: list[RenderableType] = []
+    for diagnosis in report.diagnoses if report else ():
+        parts += [f"[bold]why:[/] {escape(diagnosis.text)}", f"[bold]fix:[/] {escape(diagnosis.advice)}"]
+    return parts
 
 
 def search_parts(view: TaskView) -> list[RenderableType]:
@@ -221,11 +256,8 @@ def search_parts(view: TaskView) -> list[RenderableType]:
 
 
 def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:
-    """Return a table of each probe's latency percentiles before, during and after the faults.
-
-    The column "promised" shows the probe's latency limit.
-    """
-    numeric_columns = ["p50", "p95", "p99", "promised"]
+    """Return a table of each probe's latency percentiles before, during and after the faults."""
+    numeric_columns = ["p50", "p95", "p99", "limit"]
     rows = table("response time", "", *numeric_columns, right=numeric_columns)
     for probe in probes:
         for phase, label in _PHASE_LABELS.items():
@@ -244,16 +276,14 @@ def _approval_part(view: TaskView) -> list[RenderableType]:
 
 
 def _verdict_part(view: TaskView) -> list[RenderableType]:
-    """Return the verdict with its explanation, preceded by the typical causes of the failure, if any."""
+    """Return the verdict with its explanation."""
     if not view.verdict:
         return []
     explanation = explain_verdict(view)
     verdict_line = f"verdict {colorize(view.verdict)}" + (f": {escape(explanation)}" if explanation else "")
-    causes = typical_causes(view)
-    parts = [f"look for {causes}"] if causes else []
     if view.verdict == Verdict.OBSERVED:
         verdict_line += f"; {NO_VERDICT_HINT}"
-    return [*parts, verdict_line]
+    return [verdict_line]
 
 
 def disabled_safety_nets_part(view: TaskView | PreviewAnswer) -> list[RenderableType]:

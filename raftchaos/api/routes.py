@@ -74,6 +74,7 @@ _DECOMPOSITION_QUERY: Final = {
 _HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_NODE_QUERY}
 _REPORT_QUERY: Final = {
     "soFar": "true: also report on a running task, covering its last 15 minutes",
+    "anomalies": "false: leave out the anomalies, which can take seconds to compute",
     **_CONSISTENCY_QUERY,
 }
 # Peers use these parameters to fetch each other's records of a task, from which they build the task's report.

@@ -44,6 +44,7 @@ from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.redaction import fault_view, redact_exploration, redact_findings
+from raftchaos.model.request_names import first_url
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.evaluation import Evaluation, ResponseTimePercentiles, StoredProbeSummary
@@ -245,6 +246,7 @@ def _summary_row(task: FinishedTask) -> TaskRow:
         nodes_omitted=task.nodes_omitted,
         service=_service_outcome(task.evaluation),
         shed=task.omitted_details,
+        url=task.url,
         approved_by=task.approved_by,
         broke_in=_breach_point(task.evaluation),
     )
@@ -335,6 +337,7 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
         deadline_ms=task.deadline_ms,
         step_count=len(task.orchestration.steps),
         current_step=current_step(task, runs),
+        url=first_url(task.orchestration),
         progress=round(completed_fraction(task, runs, now_ms), 4),
         failed_steps=tuple(task.orchestration.steps[step].name for step in sorted(failed_step_indexes)),
         approved_by=task.approved_by,

@@ -109,11 +109,12 @@ class TaskCalls(ClientBase):
         """
         return await self._get(f"/tasks/{path_segment(task)}", TaskView, strong=strong, fresh=True)
 
-    async def report(self, task: str, *, so_far: bool = False) -> TaskReport:
+    async def report(self, task: str, *, so_far: bool = False, anomalies: bool = True) -> TaskReport:
         """Return the report of a finished task, merged from all nodes that respond.
 
         Args:
             so_far: Whether to also accept a running task, whose report then covers the last 15 minutes.
+            anomalies: Whether to include the anomalies, which can take seconds to compute.
 
         Raises:
             NotFound: The task does not exist.
@@ -121,6 +122,8 @@ class TaskCalls(ClientBase):
         """
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
+        if not anomalies:
+            query["anomalies"] = "false"
         request = ApiRequest("GET", f"{PREFIX}/tasks/{path_segment(task)}/report", query, response_type=TaskReport)
         timeout = max(self._transport.timeout, attempt_timeout)
         report: TaskReport = await self._transport.call(request, attempt_timeout=attempt_timeout, timeout=timeout)

@@ -9,7 +9,7 @@ A *peer* is a raftchaos server, which experiments refer to as a *node*. A *halt*
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from raftchaos.model.api.cluster import NodeView
@@ -199,6 +199,8 @@ class Task:
     """The completed fraction of the task, from 0 to 1."""
     findings: list[str]
     """The findings of an exploration so far, one per line. Task lists leave this empty."""
+    diagnoses: list[str] = field(default_factory=list)
+    """Why the service failed and what to change, as far as the evidence shows. Only the tool `watch` fills this in."""
 
     @classmethod
     def from_view(cls, view: TaskRow | TaskView) -> Task:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable, Callable
-from dataclasses import fields
+from dataclasses import fields, replace
 from typing import Annotated, Any, Final, ParamSpec, TypeVar
 
 from mcp.server import MCPServer
@@ -38,6 +38,7 @@ from raftchaos.model.catalog_text import fault_type_to_dict
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.loader import Document, load_files
 from raftchaos.model.spec.variables import VariableOverrides
+from raftchaos.model.state.statuses import Verdict
 from raftchaos.model.templates import template
 from raftchaos.model.validation.document import referenced_documents, top_level_experiments
 from raftchaos.report import render_reports
@@ -183,15 +184,23 @@ class Tools:
         while True:
             timeout = min(seconds - waited_seconds, _PROGRESS_INTERVAL_SECONDS)
             try:
-                return Task.from_view(await self._client.wait(task, timeout=timeout))
+                ended_task = Task.from_view(await self._client.wait(task, timeout=timeout))
             except TimeoutError:
                 current_task = Task.from_view(await self._client.task(task))
                 waited_seconds += timeout
+            else:
+                return await self._with_diagnoses(ended_task)
             if waited_seconds >= seconds:
                 return current_task
             await context.report_progress(
                 waited_seconds, seconds, f"{current_task.status}: {current_task.progress:.0%} of its time"
             )
+
+    async def _with_diagnoses(self, task: Task) -> Task:
+        if task.verdict != Verdict.FAILED:
+            return task
+        report = await self._client.report(task.id, anomalies=False)
+        return replace(task, diagnoses=[f"{diagnosis.text} {diagnosis.advice}" for diagnosis in report.diagnoses])
 
     async def report(self, task: TaskId) -> str:
         """Return a finished task's report as Markdown: what clients saw, what was done, and what to do next."""

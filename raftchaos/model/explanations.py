@@ -5,16 +5,13 @@ This module joins those sentences into one line, and puts a heading in front of 
 
 A *run* is one step of a task on one node. When a run ends early, it records the cause as a keyword, such as
 `nodeFailed`. `explain_run_reason` translates that keyword into plain words.
-
-`typical_causes` returns a hint about what usually makes a service fail under a given kind of fault.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.model.api.tasks import TaskRow, TaskView
-from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.api.tasks import TaskRow
 from raftchaos.model.state.statuses import (
     NODE_DRAINED,
     NODE_REMOVED,
@@ -48,11 +45,15 @@ CATEGORY_HEADINGS: Final = {
     ReasonCategory.HOOK: "hook",
 }
 """The heading that introduces a task's reasons, for each category of reasons."""
-_CAUSES_BY_SYMPTOM: Final = {
-    "slow": "a missing or long client timeout; sequential calls whose delays add up",
-    "down": "an unhandled error; a missing client timeout; long waits between retries",
-    "wrong": "an unhandled error; a response that is used without validation",
-}
+
+
+def status_label(status: TaskStatus) -> str:
+    """Return the status of a task as users read it.
+
+    The status `aborted` sounds like an error of raftchaos, but means that the faults were ended early on purpose,
+    because the service was unhealthy or could not be observed.
+    """
+    return "stopped early" if status is TaskStatus.ABORTED else status
 
 
 def explain_run_reason(run_reason: str) -> str:
@@ -88,11 +89,3 @@ def explain_verdict(task: TaskRow) -> str:
         seconds = f"{service.recovered_ms / 1000:.1f}".removesuffix(".0")
         clauses.append(f"it recovered {seconds} s after the last fault")
     return "; ".join(filter(None, clauses))
-
-
-def typical_causes(task: TaskView) -> str:
-    """Return the typical causes of a failure under the fault that broke the service, or an empty string."""
-    # `task.broke_in` is the point at which the service broke, or None if no such point is known.
-    breaking_steps = (step for step in task.steps if task.broke_in and step.index == task.broke_in.step)
-    symptoms = (FAULTS[fault.type].symptom for step in breaking_steps for fault in step.faults if fault.type in FAULTS)
-    return next((_CAUSES_BY_SYMPTOM[symptom] for symptom in symptoms if symptom in _CAUSES_BY_SYMPTOM), "")

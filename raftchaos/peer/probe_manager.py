@@ -106,6 +106,7 @@ class Monitoring:
         *,
         reverting: Callable[[], Sequence[str]],
         on_bucket: Callable[[bytes], None],
+        listen_addresses: Callable[[], Mapping[str, str]],
     ) -> None:
         """Create and connect the components.
 
@@ -113,6 +114,7 @@ class Monitoring:
             reverting: Returns the IDs of the runs (experiment steps on this peer) whose faults could not be reverted
                 yet.
             on_bucket: Receives each traffic bucket of the proxies.
+            listen_addresses: Returns the `HOST:PORT` of each proxy, by name.
         """
         data_dir = settings.data_dir
         self._peer = peer
@@ -136,7 +138,7 @@ class Monitoring:
             latest_analysis=self.analyst.request_report,
         )
         self.load.on_audit_report = self._sample_reporter.on_write_audit
-        self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples)
+        self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples, listen_addresses)
         self.analytics_feed.run_ended_at = self._run_ended_at
         self.analytics_feed.on_bucket = self._on_bucket
         peer.machine.events.subscribe(self._on_event)

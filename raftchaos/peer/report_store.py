@@ -15,7 +15,7 @@ import asyncio
 import logging
 import threading
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -26,6 +26,7 @@ from raftchaos._version import VERSION
 from raftchaos.agent.context import PeerContext
 from raftchaos.core.evaluation.samples import TaskSample
 from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.fsm.client_traffic import TrafficBySelector, TrafficSecond, TrafficSelector, observed_selector
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_history import (
     BASELINE_SECONDS,
@@ -35,7 +36,6 @@ from raftchaos.core.fsm.task_history import (
     TaskOperations,
     TaskRecord,
     TaskWithRuns,
-    TrafficSecond,
     build_record,
 )
 from raftchaos.core.stats.operations import Operation
@@ -44,14 +44,15 @@ from raftchaos.core.stats.traffic_bucket import (
     PROXY_BUCKET_LAG_MS,
     BucketClock,
     decode_operations,
+    decode_proxy_calls,
     decode_start_time,
-    endpoint_of_load,
 )
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.state.tasks import Task
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 
@@ -72,32 +73,75 @@ class _TaskObservations(NamedTuple):
     """The last cluster state that contains the task."""
     targets: TargetsByRun
     samples: tuple[TaskSample, ...]
-    traffic_seconds: tuple[TrafficSecond, ...]
+    traffic_seconds: TrafficBySelector
     operations: tuple[RecordedOperation, ...]
+    proxy_calls: tuple[RecordedOperation, ...]
+    listen_addresses: Mapping[str, str]
+
+
+def _copy_seconds(seconds_by_selector: TrafficBySelector) -> TrafficBySelector:
+    return {selector: tuple(seconds) for selector, seconds in seconds_by_selector.items()}
+
+
+class _OperationTotals:
+    """The running totals of operations, such as queries, for each unfinished task."""
+
+    def __init__(self) -> None:
+        # The operations of each recent second in which no task existed.
+        self._baseline: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
+        self._by_task: dict[str, TaskOperations] = {}
+
+    def add(self, state: ClusterState, at_ms: int, operations: list[Operation]) -> None:
+        """Add the operations of the second that began at `at_ms`."""
+        self._by_task = {task: self._by_task.get(task) or TaskOperations(self._baseline) for task in state.tasks}
+        if not state.tasks:
+            self._baseline.append(operations)
+            return
+        self._baseline.clear()
+        if operations:
+            for task, totals in self._by_task.items():
+                totals.add(operations, at_ms, state.runs_of(task))
+
+    def of(self, task: str) -> tuple[RecordedOperation, ...]:
+        """Return the totals of a task."""
+        return self._by_task[task].to_records() if task in self._by_task else ()
 
 
 class ReportStore:
     """Collects and stores the data for task reports.
 
-    The traffic statistics in a report come from the task's loads or, if the task has no loads, from this peer's
-    proxies. The public methods must be called on the event loop's thread. A worker thread summarizes the data and
-    writes the files.
+    The public methods must be called on the event loop's thread. A worker thread summarizes the data and writes the
+    files.
     """
 
-    def __init__(self, folder: Path, peer: PeerContext, samples: Callable[[], tuple[TaskSample, ...]]) -> None:
-        """Create the store. `samples` returns this peer's samples for all unfinished tasks."""
+    def __init__(
+        self,
+        folder: Path,
+        peer: PeerContext,
+        samples: Callable[[], tuple[TaskSample, ...]],
+        listen_addresses: Callable[[], Mapping[str, str]],
+    ) -> None:
+        """Create the store.
+
+        Args:
+            samples: Returns this peer's samples for all unfinished tasks.
+            listen_addresses: Returns the `HOST:PORT` of each of this peer's proxies, by name.
+        """
         self._folder = folder
         self._peer = peer
         self._samples = samples
-        self._proxy_seconds: deque[TrafficSecond] = deque(maxlen=MAX_RECORDED_SECONDS)
+        self._listen_addresses = listen_addresses
+        # The latest buckets with their start times, from which a new selector gets its baseline.
+        self._recent_buckets: deque[tuple[int, bytes]] = deque(maxlen=BASELINE_SECONDS)
+        # All proxy traffic, and each part of it that a traffic probe observes.
+        self._proxy_seconds: dict[TrafficSelector, deque[TrafficSecond]] = {}
         # A copy of `_proxy_seconds` that is shared by the tasks that end before the next bucket arrives.
-        self._cached_proxy_seconds: tuple[TrafficSecond, ...] = ()
-        self._load_seconds: dict[str, deque[TrafficSecond]] = {}  # By task.
+        self._cached_proxy_seconds: TrafficBySelector = {}
+        self._load_seconds: dict[str, dict[TrafficSelector, deque[TrafficSecond]]] = {}  # By task.
         self._proxy_times = BucketClock(PROXY_BUCKET_LAG_MS)
         self._load_times = BucketClock(LOAD_BUCKET_LAG_MS)
-        # The protocol operations (such as queries) of each recent second in which no task existed.
-        self._baseline_operations: deque[list[Operation]] = deque(maxlen=BASELINE_SECONDS)
-        self._operations: dict[str, TaskOperations] = {}  # By task.
+        self._operations = _OperationTotals()
+        self._proxy_calls = _OperationTotals()
         # The tasks that existed when the latest bucket arrived.
         self._previous_tasks: frozenset[str] = frozenset()
         self._targets: dict[str, TargetsByRun] = {}  # By task.
@@ -112,35 +156,33 @@ class ReportStore:
         self._previous_tasks = frozenset(tasks)
         if previous_tasks and previous_tasks.isdisjoint(tasks):
             # All previous tasks have ended, though a new one may have begun.
-            self._proxy_seconds.clear()  # Traffic under faults must not become the next task's baseline.
+            # Traffic under faults must not become the next task's baseline.
+            self._proxy_seconds.clear()
+            self._recent_buckets.clear()
         if not tasks:
             self._load_seconds.clear()
             self._targets.clear()
-        self._proxy_seconds.append(
-            TrafficSecond.from_bucket(self._proxy_times.start_ms(self._now_ms(), decode_start_time(bucket)), bucket)
-        )
-        self._cached_proxy_seconds = ()
-        # While no task exists, keep only enough traffic for a baseline.
-        while not self._previous_tasks and len(self._proxy_seconds) > BASELINE_SECONDS:
-            self._proxy_seconds.popleft()
-        self._add_operations(decode_operations(bucket))
-
-    def _add_operations(self, operations: list[Operation]) -> None:
+        at_ms = self._proxy_times.start_ms(self._now_ms(), decode_start_time(bucket))
+        self._select_proxy_traffic(tasks.values())
+        for selector, seconds in self._proxy_seconds.items():
+            seconds.append(TrafficSecond.from_bucket(at_ms, bucket, selector))
+        self._recent_buckets.append((at_ms, bucket))
+        self._cached_proxy_seconds = {}
         state = self._peer.machine.state
-        previous_operations = self._operations
-        self._operations = {
-            task: previous_operations.get(task) or TaskOperations(self._baseline_operations) for task in state.tasks
-        }
-        if not state.tasks:
-            self._baseline_operations.append(operations)
-            return
-        self._baseline_operations.clear()
-        if operations:
-            for task, totals in self._operations.items():
-                totals.add(operations, self._proxy_seconds[-1].at_ms, state.runs_of(task))
+        self._operations.add(state, at_ms, decode_operations(bucket))
+        self._proxy_calls.add(state, at_ms, decode_proxy_calls(bucket))
 
-    def _operations_of(self, task: str) -> tuple[RecordedOperation, ...]:
-        return self._operations[task].to_records() if task in self._operations else ()
+    def _select_proxy_traffic(self, tasks: Iterable[Task]) -> None:
+        """Keep the series of proxy traffic that the tasks need, and start each new one from the recent buckets."""
+        selectors = set()
+        for task in tasks:
+            selectors.add(TrafficSelector())
+            selectors.update(filter(None, map(observed_selector, task.orchestration.steady_state)))
+        for selector in self._proxy_seconds.keys() - selectors:
+            del self._proxy_seconds[selector]
+        for selector in selectors - self._proxy_seconds.keys():
+            baseline = (TrafficSecond.from_bucket(at_ms, bucket, selector) for at_ms, bucket in self._recent_buckets)
+            self._proxy_seconds[selector] = deque(baseline, maxlen=MAX_RECORDED_SECONDS)
 
     def on_load_bucket(self, key: str, bucket: bytes) -> None:
         """Record one second of a load's traffic. Raises `UsageError` if the bucket is invalid.
@@ -153,8 +195,9 @@ class ReportStore:
         if task in tasks:
             name = tasks[task].orchestration.load[int(load_index)].name
             started_ms = self._load_times.start_ms(self._now_ms(), decode_start_time(bucket))
-            traffic_seconds = self._load_seconds.setdefault(task, deque(maxlen=MAX_RECORDED_SECONDS))
-            traffic_seconds.append(TrafficSecond.from_bucket(started_ms, bucket, endpoint_of_load(name)))
+            selector = TrafficSelector.of_load(name)
+            seconds = self._load_seconds.setdefault(task, {}).setdefault(selector, deque(maxlen=MAX_RECORDED_SECONDS))
+            seconds.append(TrafficSecond.from_bucket(started_ms, bucket, selector))
 
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
@@ -170,21 +213,26 @@ class ReportStore:
             and event.data["to"] in FINAL_TASK_STATUSES
             and event.task in previous_state.tasks
         ):
-            self._cached_proxy_seconds = self._cached_proxy_seconds or tuple(self._proxy_seconds)
-            orchestration = previous_state.tasks[event.task].orchestration
-            traffic_seconds = (
-                tuple(self._load_seconds.pop(event.task, ())) if orchestration.load else self._cached_proxy_seconds
-            )
-            targets = self._targets.pop(event.task, {})
-            if not orchestration.reporting_enabled:
-                return
-            operations = self._operations_of(event.task)
-            self._pending_writes.append(
-                _TaskObservations(
-                    event.task, event.wall_ms, previous_state, targets, self._samples(), traffic_seconds, operations
-                )
-            )
-            self._wake.set()
+            if previous_state.tasks[event.task].orchestration.reporting_enabled:
+                self._pending_writes.append(self._observations_of(event.task, event.wall_ms, previous_state))
+                self._wake.set()
+            self._load_seconds.pop(event.task, None)
+            self._targets.pop(event.task, None)
+
+    def _observations_of(self, task: str, until_ms: int, state: ClusterState) -> _TaskObservations:
+        """Return a copy of a task's raw data, which the worker thread can read while more data arrives."""
+        self._cached_proxy_seconds = self._cached_proxy_seconds or _copy_seconds(self._proxy_seconds)
+        return _TaskObservations(
+            task,
+            until_ms,
+            state,
+            targets=dict(self._targets.get(task, {})),
+            samples=self._samples(),
+            traffic_seconds={**self._cached_proxy_seconds, **_copy_seconds(self._load_seconds.get(task, {}))},
+            operations=self._operations.of(task),
+            proxy_calls=self._proxy_calls.of(task),
+            listen_addresses=self._listen_addresses(),
+        )
 
     async def run(self) -> None:
         """Write the files of ended tasks until cancelled."""
@@ -202,13 +250,7 @@ class ReportStore:
         state = self._peer.machine.state
         if task not in state.tasks:
             return None
-        traffic_seconds = (
-            self._load_seconds.get(task, ()) if state.tasks[task].orchestration.load else self._proxy_seconds
-        )
-        targets = dict(self._targets.get(task, {}))
-        observations = _TaskObservations(
-            task, until_ms, state, targets, self._samples(), tuple(traffic_seconds), self._operations_of(task)
-        )
+        observations = self._observations_of(task, until_ms, state)
         return await WORKER_THREAD_BUDGET.run_in_thread(
             caller_queue_class(), self._summarize, observations, MAX_LIVE_SECONDS
         )
@@ -255,8 +297,9 @@ class ReportStore:
             observations.samples,
             observations.traffic_seconds,
             max_seconds,
+            observations.listen_addresses,
         )
-        return replace(summary, operations=observations.operations)
+        return replace(summary, operations=observations.operations, proxy_calls=observations.proxy_calls)
 
     def _path(self, task: str) -> Path:
         return self._folder / f"{task}.msgpack"

@@ -132,6 +132,7 @@ class Peer:
             # The experiment steps whose faults could not be reverted yet.
             reverting=lambda: self.agent.reverting(),
             on_bucket=lambda bucket: self.registration.proxy_usage.on_bucket(bucket),
+            listen_addresses=lambda: {proxy.name: proxy.listen for proxy in self.proxies.records_without_stats()},
         )
         self.processes = PeerProcesses(
             data_plane.proxy,

@@ -16,6 +16,7 @@ from typing import Final
 
 from raftchaos.clock import SystemClock
 from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
+from raftchaos.core.stats.failure_counts import FailureCounts, merge_failure_counts
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD, PendingRequests, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditRequest
@@ -63,6 +64,7 @@ class _RunningLoad:
         self._last_failure: ProbeFailure | None = None
         self._latencies = LogHistogram()
         self._request_periods: list[RequestPeriod] = []
+        self._failures: FailureCounts = ()
         self._logged_reasons: set[ProbeFailure] = set()
         self.task = asyncio.create_task(self._generator.run(self.stop))
 
@@ -74,6 +76,7 @@ class _RunningLoad:
         if result.failure is not None:
             self._failure_count += 1
             self._last_failure = result.failure
+            self._failures = merge_failure_counts(self._failures, ((result.failure, 1),))
         if result.has_response:
             self._latencies.add(1000 * result.latency_seconds)
 
@@ -87,12 +90,14 @@ class _RunningLoad:
             latencies={endpoint: self._latencies},
             waiting=PendingRequests.from_ages(self._generator.open_request_ages()),
             request_periods=merge_periods(self._request_periods, _MAX_GAP_IN_PERIOD_MS),
+            failures=self._failures,
         )
         shapes = self.response_checker.take_new_shapes()
         unsent_reason = self._generator.take_unsent_reason()
         failure = self._last_failure if self._request_count else unsent_reason
         result = LoadResult(self.key, bucket.encode(), failure, shapes or None)
         self._request_periods = []
+        self._failures = ()
         self._request_count = 0
         self._failure_count = 0
         self._last_failure = None

@@ -11,6 +11,8 @@ pure function of a `TaskReport`, the object that the API returns.
 The formats share these modules:
 
 - `text`: the formatting of numbers, durations and table rows.
+- `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
+- `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
 - `advice`: the suggested next steps for each verdict.
 - `weak_spots`: the text that describes the results of a search for *weak spots*, the minimal sets of faults that break
   a service. The command line, the web console and the MCP server use this module too.

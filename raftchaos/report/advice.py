@@ -1,5 +1,7 @@
 """Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
 
+How to fix the service is the subject of `raftchaos.report.diagnosis`.
+
 A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
 pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break a service.
 """
@@ -9,7 +11,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.model.api.report import TaskReport
-from raftchaos.model.explanations import typical_causes
 from raftchaos.model.state.resolved import AssertionKind
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
@@ -103,8 +104,7 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         if failed_probe:
             first_failure = failed_probe.told[0]
             time_phrase = f" from {report_text.format_timestamp(first_failure.at_ms)} on"
-        causes = typical_causes(task) or "problems with timeouts, retries and fallbacks"
-        return [Advice(f"Check the service's logs{time_phrase}. Typical causes: {causes}."), rerun]
+        return [Advice(f"Check the service's logs{time_phrase}."), rerun]
     if category is ReasonCategory.UNHEALTHY_BASELINE:
         return [
             Advice("Make the service healthy first: no fault was injected."),

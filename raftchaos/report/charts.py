@@ -16,7 +16,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterator, Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -148,7 +148,9 @@ def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
     """Yield the charts of the request rate, the failures and the response times."""
     traffic = report.traffic
     step_seconds = report.step_ms / 1000
-    rates = [None if count is None else count / step_seconds for count in traffic.requests]
+    max_gap = _longest_expected_gap(report)
+    counts = _fill_short_gaps(traffic.requests, max_gap, 0.0)
+    rates = [None if count is None else count / step_seconds for count in counts]
     yield _chart("Requests per second", [Curve("requests", "rate", rates)], axis, shading, lambda rate: f"{rate:g}/s")
 
     stalled_indexes = set(traffic.hung)
@@ -156,11 +158,33 @@ def _traffic_charts(report: TaskReport, axis: TimeAxis, shading: Markup) -> Iter
         100.0 if index in stalled_indexes else _failure_percentage(total, failed)
         for index, (total, failed) in enumerate(zip(traffic.requests, traffic.failed, strict=True))
     ]
-    failures = [Curve("failed", "failed", percentages)]
+    failures = [Curve("failed", "failed", _fill_short_gaps(percentages, max_gap))]
     yield _chart("Failed or waiting", failures, axis, shading, lambda percent: f"{percent:g} %", max_value=100)
 
-    latencies = [Curve("p50", "p50", traffic.p50), Curve("p95", "p95", traffic.p95), Curve("p99", "p99", traffic.p99)]
+    percentiles = {"p50": traffic.p50, "p95": traffic.p95, "p99": traffic.p99}
+    latencies = [Curve(name, name, _fill_short_gaps(values, max_gap)) for name, values in percentiles.items()]
     yield _chart("Response time", latencies, axis, shading, _milliseconds)
+
+
+def _longest_expected_gap(report: TaskReport) -> int:
+    """Return the number of intervals that can pass between two checks of a probe that is running normally."""
+    probes = report.experiment.steady_state if report.experiment else ()
+    gaps_seconds = (max(probe.interval_seconds, probe.timeout_seconds) for probe in probes if probe.type != "traffic")
+    return math.ceil(1000 * max(gaps_seconds, default=0.0) / report.step_ms)
+
+
+def _fill_short_gaps(values: Values, max_gap: int, filler: float | None = None) -> Values:
+    """Fill each gap of up to `max_gap` values with `filler` or, by default, with the value before the gap.
+
+    A probe has no result while it waits for a slow response, so its curve would otherwise break up into single dots.
+    """
+    filled = list(values)
+    known_indexes = [index for index, value in enumerate(values) if value is not None]
+    for before, after in pairwise(known_indexes):
+        gap = after - before - 1
+        if gap <= max_gap:
+            filled[before + 1 : after] = [values[before] if filler is None else filler] * gap
+    return filled
 
 
 def _failure_percentage(total: int | None, failed: int | None) -> float | None:

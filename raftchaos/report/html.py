@@ -22,7 +22,7 @@ from raftchaos._version import VERSION
 from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, SearchNote, TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import Verdict
-from raftchaos.report import charts
+from raftchaos.report import charts, tables
 from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
 from raftchaos.report.markup import Markup, tag
@@ -114,9 +114,9 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         "Faults were active": fault_duration,
         "What was broken": f"{report_text.format_names(targets)} ({fault_names})" if targets else fault_names,
         "Where": report_text.format_names(nodes),
-        "Broke after": report_text.format_time_to_breach(report),
+        "First failure": report_text.format_time_to_breach(report),
         "Detected after": report_text.format_time_to_detection(report),
-        "Stopped after": report_text.format_time_to_stop(report),
+        "Faults stopped": report_text.format_time_to_stop(report),
         "Recovered after": report_text.format_duration(recovered_ms / 1000) if recovered_ms else "",
     }
     if task.exploration:
@@ -160,21 +160,27 @@ def _with_code_spans(text: str) -> list[str]:
     return [tag("code", fragment) if index % 2 else fragment for index, fragment in enumerate(text.split("`"))]
 
 
-def _clients_section(report: TaskReport) -> Markup | None:
-    """Return a table that compares the client traffic before, during and after the faults."""
-    phases = report_text.traffic_by_phase(report)
-    if not phases:
-        return None
-    names = ("Requests per second", "Failed", "Response time, p50", "Response time, p95")
-    rows = [
-        [name, *values] for name, *values in zip(names, *map(report_text.phase_cells, phases.values()), strict=True)
+def _diagnoses_section(report: TaskReport) -> Markup | None:
+    entries = [
+        tag("li", tag("b", diagnosis.text), tag("p", *_with_code_spans(diagnosis.advice)))
+        for diagnosis in report.diagnoses
     ]
-    load_names = report_text.format_names([load.name for load in report.experiment.load] if report.experiment else [])
-    return _section(
-        "What clients saw",
-        _table(["", *phases], rows, "small"),
-        tag("p", f"The clients are the load of the experiment: {load_names}.", class_="hint") if load_names else None,
-    )
+    return _section("Why it failed", tag("ul", *entries, class_="spots")) if entries else None
+
+
+def _clients_section(report: TaskReport) -> Markup | None:
+    return _totals_section("What clients saw", tables.clients_table(report))
+
+
+def _dependencies_section(report: TaskReport) -> Markup | None:
+    return _totals_section("Calls through the proxies", tables.dependencies_table(report))
+
+
+def _totals_section(title: str, table: tables.Table) -> Markup | None:
+    if not table.rows:
+        return None
+    headers = [header if header in tables.PERCENTILE_HEADERS else header.capitalize() for header in table.headers]
+    return _section(title, _table(headers, table.rows), *(tag("p", note, class_="hint") for note in table.notes))
 
 
 def _assertions_section(report: TaskReport) -> Markup | None:
@@ -227,6 +233,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
         "What happened when",
         tag(
             "p",
+            f"The charts show {traffic.subject}. " if any(traffic.requests) else None,
             "Faults were active in the shaded time." if report.off_ms else None,
             *(_PROBE_LEGEND if report.probes else ()),
             class_="hint",
@@ -341,9 +348,11 @@ def _experiment_section(report: TaskReport) -> Markup:
 
 _SECTIONS: Final = (
     _weak_spots_section,
+    _diagnoses_section,
     _clients_section,
     _assertions_section,
     _timeline_section,
+    _dependencies_section,
     _advice_section,
     _operations_section,
     _anomalies_section,

@@ -22,6 +22,7 @@ from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import Verdict
+from raftchaos.report import tables
 from raftchaos.report import text as report_text
 from raftchaos.report.weak_spots import format_note
 
@@ -78,7 +79,12 @@ def _report_suite(report: TaskReport) -> XML.Element:
     submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
     suite = _suite(task.name, cases)
     suite.attrib["timestamp"] = f"{submitted_at:%Y-%m-%dT%H:%M:%S}"
-    XML.SubElement(suite, "system-out").text = f"{task.id}: {report_text.headline(report)}"
+    summary_lines = [
+        f"{task.id}: {report_text.headline(report)}",
+        *tables.clients_table(report).as_lines(),
+        *tables.dependencies_table(report).as_lines(),
+    ]
+    XML.SubElement(suite, "system-out").text = "\n".join(summary_lines)
     return suite
 
 
@@ -132,7 +138,8 @@ def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XM
 
 
 def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
-    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), report_text.headline(report)
+    lines = [report_text.headline(report), *(f"{diagnosis.text} {diagnosis.advice}" for diagnosis in report.diagnoses)]
+    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), "\n".join(lines)
 
 
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:

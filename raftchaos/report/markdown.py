@@ -12,6 +12,7 @@ from typing import Final
 
 from raftchaos.model.api.report import SearchSummary, TaskReport
 from raftchaos.model.explanations import explain_run_reason
+from raftchaos.report import tables
 from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
 from raftchaos.report.weak_spots import format_note
@@ -32,10 +33,11 @@ def _lines(report: TaskReport) -> Iterator[str]:
         yield from ("", _escape(task.description))
     if report.search:
         yield from _search_lines(report.search)
-    if phases := report_text.traffic_by_phase(report):
-        yield from ("", "## What clients saw", "")
-        headers = ["", "requests per second", "failed", "p50", "p95"]
-        yield from _table(headers, [[label, *report_text.phase_cells(phase)] for label, phase in phases.items()])
+    if report.diagnoses:
+        yield from ("", "## Why it failed", "")
+        for diagnosis in report.diagnoses:
+            yield f"- **{_escape(diagnosis.text)}** {_escape_outside_code(diagnosis.advice)}"
+    yield from _totals_lines("What clients saw", tables.clients_table(report))
     if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
         for assertion in assertions:
@@ -43,6 +45,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]
             description = assertion.told
             yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {_escape(description)}"
+    yield from _totals_lines("Calls through the proxies", tables.dependencies_table(report))
     yield from ("", "## What was done", "")
     runs, _ = report_text.runs_for_table(report)
     rows = [
@@ -79,6 +82,14 @@ def _lines(report: TaskReport) -> Iterator[str]:
     yield from ("", f"Task `{task.id}`, {report_text.format_timestamp(task.started_ms or task.submitted_ms)}.")
     for node in report.missing:
         yield from ("", f"The report has no data from {_escape(node.name)}: {_escape(node.reason)}.")
+
+
+def _totals_lines(title: str, table: tables.Table) -> Iterator[str]:
+    if table.rows:
+        yield from ("", f"## {title}", "")
+        yield from _table(table.headers, table.rows)
+        for note in table.notes:
+            yield from ("", _escape(note))
 
 
 def _search_lines(search: SearchSummary) -> Iterator[str]:

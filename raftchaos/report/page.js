@@ -28,7 +28,7 @@ if (data !== null) {
     const { requests, failed, p50, p95, p99, hung } = data.series;
     const clock = new Date(data.start + index * data.step).toISOString().slice(11, 19);
     const description = requests[index] === null
-      ? "nobody was there to see it"
+      ? "nothing was measured"
       : hung.includes(index) ? "requests were waiting, but none got a response"
       : `${requests[index]} requests, ${failed[index]} failed; response time p50 ${latency(p50[index])}, `
         + `p95 ${latency(p95[index])}, p99 ${latency(p99[index])}`;

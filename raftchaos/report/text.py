@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from raftchaos.model.api.faults import OperationView
-from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport, TrafficPhase
+from raftchaos.model.api.report import ReportedProbe, TaskPeriod, TaskReport
 from raftchaos.model.api.tasks import AssertionOutcome, FaultView, RunView, StepView
 from raftchaos.model.schema.base import document_fields
 from raftchaos.model.state.runs import AWAY_MS_COUNTER, PROXY_TARGET_PREFIX, TOUCHED_COUNTER, RunStatus
@@ -25,12 +25,12 @@ VERDICT_SYMBOLS: Final = {
     Verdict.OBSERVED: "◉",
 }
 VERDICT_BY_ASSERTION_RESULT: Final = {True: Verdict.PASSED, False: Verdict.FAILED, None: Verdict.INCONCLUSIVE}
-_PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
+PHASE_LABELS: Final[dict[TaskPeriod, str]] = {"before": "before", "faults": "under faults", "after": "afterwards"}
 ANOMALY_HEADERS: Final = ("since", "where", "what", "explained by the faults")
 _ENDPOINT_LABEL_START = '{endpoint="'
 _ENDPOINT_LABEL_END = '"}'
-_MIN_PHASE_SECONDS: Final = 3
-"""The phase before or after the faults is not shown if it is shorter than this, because it has too little data."""
+_IMMEDIATE_MS: Final = 100
+"""A shorter delay would be shown as 0 s."""
 _MAX_TABLE_RUNS: Final = 200
 
 
@@ -91,35 +91,6 @@ def with_nonbreaking_spaces(text: str) -> str:
     return text.replace(" ", "\u00a0")
 
 
-def traffic_by_phase(report: TaskReport) -> dict[str, TrafficPhase]:
-    """Return the client traffic of each phase, keyed by the phase's display label, such as "under faults".
-
-    The phases before and after the faults are omitted if they are too short. If no phase had any traffic, the result is
-    an empty dictionary.
-    """
-    traffic = report.traffic.phases
-    if not any(phase.requests or phase.hung_seconds for phase in traffic.values()):
-        return {}
-    return {
-        label: traffic[name]
-        for name, label in _PHASE_LABELS.items()
-        if name == "faults" or traffic[name].seconds >= _MIN_PHASE_SECONDS
-    }
-
-
-def phase_cells(phase: TrafficPhase) -> tuple[str, str, str, str]:
-    """Return the table cells of a phase: request rate, failures, median latency, and 95th percentile latency.
-
-    The cell for failures also shows `hung_seconds`, the time during which clients waited and none got a response.
-    """
-    rate = phase.requests / phase.seconds if phase.seconds else 0.0
-    failure_text = format_percentage(phase.failed, phase.requests) if phase.requests else "–"
-    if phase.hung_seconds:
-        failure_text = f"{failure_text}, no response for {format_duration(phase.hung_seconds)}"
-    rate_text = f"{rate:.0f}" if rate >= 10 or not rate else f"{rate:.1f}"
-    return rate_text, failure_text, format_latency(phase.p50), format_latency(phase.p95)
-
-
 def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
     """Return the headers and rows of the table of *operations*, the commands and queries that the proxies observed.
 
@@ -128,7 +99,7 @@ def operations_table(report: TaskReport) -> tuple[list[str], list[list[str]]]:
     """
     columns = {
         label: {(operation.proxy, operation.name): operation for operation in report.operations[name]}
-        for name, label in _PHASE_LABELS.items()
+        for name, label in PHASE_LABELS.items()
         if report.operations.get(name)
     }
     by_failures = sorted(report.operations.get("faults", ()), key=lambda operation: -operation.failed)
@@ -217,7 +188,7 @@ def active_seconds(run: RunView) -> float:
 
 
 def format_time_to_stop(report: TaskReport) -> str:
-    """Return how long a step's faults were active before a breach stopped the run, as in `8 s of STEP`.
+    """Return how long a step's faults were active before a breach stopped the run, and name the step.
 
     If several runs were stopped, the longest time is used. If none was, the result is an empty string.
     """
@@ -225,7 +196,7 @@ def format_time_to_stop(report: TaskReport) -> str:
         (active_seconds(run), step.name) for step, run in all_runs(report) if run.reason == InterruptReason.STEADY_STATE
     ]
     seconds, step_name = max(stopped_runs, default=(0.0, ""))
-    return f"{format_duration(seconds)} of {step_name}" if stopped_runs else ""
+    return f"{format_duration(seconds)} into the step “{step_name}”" if stopped_runs else ""
 
 
 def format_effects(run: RunView) -> str:
@@ -238,12 +209,17 @@ def format_effects(run: RunView) -> str:
 
 
 def format_time_to_breach(report: TaskReport) -> str:
-    """Return how long a step's faults were active before the breach that failed the task, as in `8 s of STEP`.
+    """Return how long a step's faults were active before the breach that failed the task, and name the step.
 
     `report.task.broke_in` records that breach. If it is None, the result is an empty string.
     """
     breach = report.task.broke_in
-    return f"{format_duration(breach.after_ms / 1000)} of {report.task.steps[breach.step].name}" if breach else ""
+    if breach is None:
+        return ""
+    step_name = report.task.steps[breach.step].name
+    if breach.after_ms < _IMMEDIATE_MS:
+        return f"as soon as the step “{step_name}” began"
+    return f"{format_duration(breach.after_ms / 1000)} into the step “{step_name}”"
 
 
 def format_time_to_detection(report: TaskReport) -> str:

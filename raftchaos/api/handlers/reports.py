@@ -27,11 +27,13 @@ from raftchaos.api.requests import int_parameter
 from raftchaos.api.task_views import find_task, finished_task_view
 from raftchaos.core.evaluation.evaluator import SAMPLE_DELIVERY_SECONDS
 from raftchaos.core.fsm.callers import caller_queue_class
+from raftchaos.core.fsm.client_traffic import merge_clients, timeline_subject
 from raftchaos.core.fsm.task_history import (
     MAX_LIVE_SECONDS,
     SpanGrid,
     TaskRecord,
     TaskWithRuns,
+    merge_dependencies,
     merge_probes,
     merge_recorded_operations,
     merge_traffic,
@@ -50,6 +52,8 @@ from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.records.record import MAX_INT64, pack, unpack
 from raftchaos.report import render_reports
+from raftchaos.report.diagnosis import diagnose
+from raftchaos.report.diagnosis_text import describe_diagnosis
 from raftchaos.report.weak_spots import summarize_search
 
 LOGGER = logging.getLogger(__name__)
@@ -95,7 +99,8 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
     merged_report = await WORKER_THREAD_BUDGET.run_in_thread(
         caller_queue_class(), merge_report, services.name, local_record, peer_responses, summary, context.now_ms()
     )
-    return replace(merged_report, anomalies=await _anomalies_during(context, view), **read.envelope)
+    anomalies = None if request.query.get("anomalies") == "false" else await _anomalies_during(context, view)
+    return replace(merged_report, anomalies=anomalies, **read.envelope)
 
 
 async def _build_interim_report(context: Context, view: TaskView) -> TaskReport:
@@ -233,16 +238,19 @@ def _assemble_report(
     missing_reasons: Mapping[str, str],
 ) -> TaskReport:
     """Build a report from the records of all nodes. The report's `sentence` is the task's verdict in words."""
-    return TaskReport(
+    experiment = None if task_with_runs is None else task_with_runs.task.orchestration
+    clients = merge_clients(experiment, [record.clients for record in records]) if experiment else ()
+    traffic = merge_traffic(spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES)
+    evidence = TaskReport(
         task=task,
         sentence=explain_verdict(task),
-        experiment=None if task_with_runs is None else task_with_runs.task.orchestration,
+        experiment=experiment,
         start_ms=spans.start_ms,
         step_ms=spans.step_ms,
         off_ms=faults_end_ms,
-        traffic=merge_traffic(
-            spans, records, task.started_ms, faults_end_ms, live=task.status not in FINAL_TASK_STATUSES
-        ),
+        traffic=replace(traffic, subject=timeline_subject(experiment) if experiment else ""),
+        clients=clients,
+        dependencies=merge_dependencies((calls for record in records for calls in record.proxy_calls), clients),
         probes=() if task_with_runs is None else merge_probes(spans, task_with_runs, records),
         operations=merge_recorded_operations(operation for record in records for operation in record.operations),
         anomalies=None,
@@ -252,3 +260,4 @@ def _assemble_report(
         missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
         search=summarize_search(task),
     )
+    return replace(evidence, diagnoses=tuple(map(describe_diagnosis, diagnose(evidence))))

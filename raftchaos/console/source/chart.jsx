@@ -11,6 +11,13 @@ const SECONDS_PER_DAY = 86_400;
 // In console.css, .track and the slider leave the same space on their right.
 const VALUE_AXIS_PX = 44;
 
+/** Return the indexes of the values of a series that have a gap on both sides. */
+function isolatedIndexes(plot, seriesIndex) {
+  const values = plot.data[seriesIndex];
+  const isIsolated = (index) => values[index] != null && values[index - 1] == null && values[index + 1] == null;
+  return [...values.keys()].filter(isIsolated);
+}
+
 /**
  * A line chart of the period `from` … `to`. All times are in seconds.
  *
@@ -122,7 +129,8 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
         label: name,
         stroke: colour(kind),
         width: 1.5,
-        points: { show: false },
+        // Only values without a neighbor get a dot, since no line shows them. A slow probe yields such values.
+        points: { show: false, filter: isolatedIndexes, size: 4, fill: colour(kind) },
         fill: kind === "errors" ? colour("errors-fill") : undefined,
       })),
     ],

@@ -14,6 +14,7 @@ import {
 } from "./components.jsx";
 import { Operations } from "./proxies.jsx";
 import { Exploration } from "./exploration.jsx";
+import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
 import { useHasRole } from "./session.js";
 import { Timeline } from "./timeline.jsx";
 import {
@@ -62,7 +63,9 @@ export function Task({ name: id }) {
         {task.name}
       </PageTitle>
       <Verdict task={task} report={report} />
+      {report?.diagnoses?.length > 0 && <Diagnoses diagnoses={report.diagnoses} />}
       {report?.search && <Exploration task={report.task} search={report.search} />}
+      {report && <Clients report={report} />}
       <Card title="What happened when" class="timeline">
         {report ? (
           <Timeline task={taskWithRuns} report={report} />
@@ -73,6 +76,7 @@ export function Task({ name: id }) {
         )}
       </Card>
       {report?.probes.length > 0 && <Probes probes={report.probes} ended={ended} />}
+      {report && <Dependencies report={report} />}
       {report?.operations?.faults && (
         <Operations title="Commands and queries under faults" rows={report.operations.faults} />
       )}
@@ -190,7 +194,7 @@ function Impact({ task: { brokeIn, steps }, report: { traffic, probes } }) {
     step.runs.filter((run) => run.status === "active").map((run) => run.node),
   );
   const facts = {
-    "Broke after": brokeIn?.afterMs > 0 && formatDuration(brokeIn.afterMs / 1000),
+    "First failure after": brokeIn?.afterMs > 0 && formatDuration(brokeIn.afterMs / 1000),
     Faults:
       currentTraffic &&
       (!nodesWithFaults.length
@@ -227,7 +231,7 @@ function Impact({ task: { brokeIn, steps }, report: { traffic, probes } }) {
 const latestState = (probe) => probe.states.findLast((state) => state) ?? "unknown";
 const describeProbeTotals = ({ type, asked: requestCount, bad: failedCount }) =>
   requestCount
-    ? `${formatCount(requestCount, type === "traffic" ? "request" : "answer")}, ${failedCount ? formatNumber(failedCount) : "none"} wrong`
+    ? `${formatCount(requestCount, type === "traffic" ? "request" : "check")}, ${failedCount ? formatNumber(failedCount) : "none"} failed`
     : "nothing is known";
 
 const Probes = ({ probes, ended }) => (
@@ -240,7 +244,7 @@ const Probes = ({ probes, ended }) => (
         ["Probe", (probe) => probe.name],
         [ended ? "At the end" : "Latest result", (probe) => <StateBadge state={latestState(probe)} />],
         ["In all", describeProbeTotals],
-        ["Could not be checked", (probe) => (probe.unknown ? formatNumber(probe.unknown) : "–")],
+        ["Could not run", (probe) => (probe.unknown ? formatNumber(probe.unknown) : "–")],
         ["First problem", (probe) => probe.told[0]?.text ?? "–"],
       ]}
     />

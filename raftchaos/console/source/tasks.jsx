@@ -69,6 +69,7 @@ export const TaskTable = ({ tasks, emptyMessage }) => (
     columns={[
       ["Experiment", (task) => <a href={encodePath`#/tasks/${task.id}`}>{task.name}</a>],
       ["Outcome", (task) => <OutcomeBadge task={task} />],
+      ["URL", (task) => (task.url ? <span class="soft">{task.url}</span> : "–")],
       ["Question", (task) => (task.description ? <span class="soft">{task.description}</span> : "–")],
       ["Nodes", (task) => (task.targets.length === 1 ? task.targets[0] : formatCount(task.targets.length, "node"))],
       ["Started", (task) => <RelativeTime ms={task.startedMs || task.submittedMs} />],

@@ -155,6 +155,7 @@ export function Timeline({ task, report }) {
         </div>
       )}
       <p class="soft hint">
+        {chartsWithData.length > 0 && report.traffic.subject && `The charts show ${report.traffic.subject}. `}
         {spans.length ? "Faults were active in the shaded time." : "No fault was active."}
         {brokeMs && " The service broke at the dashed line."}
         {endMs > knownMs && " Dotted parts are not known yet."}

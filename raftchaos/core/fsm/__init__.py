@@ -15,6 +15,6 @@ accepted, and a *run* is one of its steps on one node.
 - `snapshot` and `backup` encode the state.
 - `task_summary` limits the size of a finished task's record, and `truncation` shortens the explanations in it.
 
-Three modules hold data that is not replicated: `events` buffers recent events, `audit` builds the audit trail, and
-`task_history` records what each node observed during a task.
+Four modules hold data that is not replicated: `events` buffers recent events, `audit` builds the audit trail, and
+`task_history` records what each node observed during a task, including the totals of `client_traffic`.
 """

@@ -10,14 +10,15 @@ A record divides the task's time into *spans* of equal length. The spans depend 
 on all nodes, and records can be added up span by span.
 
 A record also totals the *operations* (such as database commands and queries) that passed through the node's proxies in
-each of three *periods*: before, during and after the faults.
+each of three *periods*: before, during and after the faults. It has such totals for each proxy and each *client* too;
+see `raftchaos.core.fsm.client_traffic`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 import msgspec
 from msgspec.structs import replace
@@ -25,12 +26,25 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.traffic import TrafficProbe
+from raftchaos.core.fsm.client_traffic import (
+    TRAFFIC_SAMPLE_DELAY_MS,
+    FaultPeriod,
+    RecordedClient,
+    TrafficBySelector,
+    TrafficSecond,
+    record_clients,
+    rounded_quantile,
+    timeline_traffic,
+)
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import Operation, merge_operations, sort_by_requests
-from raftchaos.core.stats.traffic_bucket import ALL_ENDPOINTS, decode_totals
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.report import (
+    TASK_PERIODS,
+    PeriodTotals,
     ProbeState,
+    ReportedClient,
+    ReportedDependency,
     ReportedFailure,
     ReportedProbe,
     ReportedTraffic,
@@ -41,13 +55,12 @@ from raftchaos.model.api.report import (
 from raftchaos.model.probes import traffic
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.redaction import redact_experiment, redact_findings
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, Record
-
-_TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
 
 BASELINE_SECONDS: Final = 60
 """The length of the recorded period before the first fault."""
@@ -58,8 +71,6 @@ MAX_LIVE_SECONDS: Final = 900
 
 It is shorter than `MAX_RECORDED_SECONDS`, because live reports are rebuilt often.
 """
-_TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000
-"""The average delay between the start of a one-second interval and a traffic probe's sample for that interval."""
 _RECENT_SPANS: Final = 5
 """The number of most recent spans that make up the period "now" in a live report. A span is usually one second."""
 _MAX_SPANS: Final = 600
@@ -134,7 +145,7 @@ def merge_recorded_operations(recorded: Iterable[RecordedOperation]) -> dict[Tas
 
     Periods without operations are left out.
     """
-    by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in _TASK_PERIODS}
+    by_period: dict[TaskPeriod, list[Operation]] = {period: [] for period in TASK_PERIODS}
     for stored in recorded:
         latencies = LogHistogram()
         latencies.merge_packed(stored.latencies)
@@ -149,29 +160,46 @@ def merge_recorded_operations(recorded: Iterable[RecordedOperation]) -> dict[Tas
     }
 
 
-class TrafficSecond(NamedTuple):
-    """The traffic that a node's proxies relayed, or that a load sent, in one second."""
+def merge_dependencies(
+    recorded: Iterable[RecordedOperation], clients: Iterable[ReportedClient]
+) -> tuple[ReportedDependency, ...]:
+    """Merge the calls that all nodes recorded for each proxy. The HTTP proxies that clients go through are left out.
 
-    at_ms: int
-    """The start of the second."""
-    requests: int
-    failed: int
-    latencies: bytes
-    """The result of `LogHistogram.pack`, encoded as msgpack so that hours of histograms fit in memory."""
-    hung: bool = False
-    """Whether requests were waiting and none was answered."""
+    Args:
+        recorded: The totals of the proxies, in which the name is a `CallUnit`.
+    """
+    entries = {client.via_proxy for client in clients}
+    parts_by_proxy: dict[str, list[RecordedOperation]] = {}
+    for part in recorded:
+        parts_by_proxy.setdefault(part.proxy, []).append(part)
+    dependencies = (_merge_dependency(proxy, parts) for proxy, parts in sorted(parts_by_proxy.items()))
+    return tuple(
+        dependency
+        for dependency in dependencies
+        if dependency.proxy not in entries or dependency.unit is not CallUnit.REQUESTS
+    )
 
-    @classmethod
-    def from_bucket(cls, at_ms: int, bucket: bytes, endpoint: str = ALL_ENDPOINTS) -> Self:
-        """Return the totals of an encoded traffic bucket, which holds the traffic statistics of one second.
 
-        Raises:
-            UsageError: If the bucket is invalid.
-        """
-        totals = decode_totals(bucket, endpoint)
-        return cls(
-            at_ms, totals.requests, totals.errors, msgspec.msgpack.encode(totals.latencies.pack()), totals.is_hung
+def _merge_dependency(proxy: str, parts: Sequence[RecordedOperation]) -> ReportedDependency:
+    periods = {}
+    for period in TASK_PERIODS:
+        period_parts = [part for part in parts if part.phase == period]
+        if not period_parts:
+            continue
+        latencies = LogHistogram()
+        for part in period_parts:
+            latencies.merge_packed(part.latencies)
+        periods[period] = PeriodTotals(
+            requests=sum(part.requests for part in period_parts),
+            failed=sum(part.failed for part in period_parts),
+            p50=rounded_quantile(latencies, 0.5),
+            p95=rounded_quantile(latencies, 0.95),
+            p99=rounded_quantile(latencies, 0.99),
         )
+    # A proxy that refuses or resets connections cannot tell their protocol, so any more specific unit wins.
+    names = {part.name for part in parts}
+    unit = next((unit for unit in CallUnit if unit in names), CallUnit.CALLS)
+    return ReportedDependency(proxy, unit, periods)
 
 
 class SpanGrid(Record, frozen=True, array_like=True):
@@ -261,6 +289,9 @@ class TaskRecord(Record, frozen=True):
     task_with_runs: TaskWithRuns | None
     """The task and its runs, or None if the record is sent to a node that already has them."""
     operations: tuple[RecordedOperation, ...] = ()
+    proxy_calls: tuple[RecordedOperation, ...] = ()
+    """The totals of each proxy. The name of each entry is a `CallUnit`."""
+    clients: tuple[RecordedClient, ...] = ()
 
 
 def build_record(
@@ -269,10 +300,14 @@ def build_record(
     task_with_runs: TaskWithRuns,
     ended_ms: int,
     samples: Iterable[TaskSample],
-    seconds: Iterable[TrafficSecond],
+    seconds: TrafficBySelector,
     max_seconds: int = MAX_RECORDED_SECONDS,
+    listen_addresses: Mapping[str, str] | None = None,
 ) -> TaskRecord:
-    """Summarize a node's observations of a task. Secrets are redacted, because any API user may read the record."""
+    """Summarize a node's observations of a task. Secrets are redacted, because any API user may read the record.
+
+    `listen_addresses` holds the `HOST:PORT` of each of the node's proxies, by name.
+    """
     task = task_with_runs.task
     exploration_progress = replace(
         task.exploration_progress, findings=redact_findings(task.exploration_progress.findings)
@@ -282,11 +317,23 @@ def build_record(
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]
     first_fault_ms = min((run.active_ms for run in redacted_task_with_runs.runs if run.active_ms), default=ended_ms)
-    recorded_probes = []
-    for index, probe in enumerate(task.orchestration.steady_state):
-        probe_samples = [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
-        recorded_probes.append(_record_probe(spans, probe, probe_samples, first_fault_ms))
-    return TaskRecord(node, version, _record_traffic(spans, seconds), tuple(recorded_probes), redacted_task_with_runs)
+    experiment = task.orchestration
+    samples_by_probe = {
+        probe.name: [sample.sample for sample in task_samples if sample.source == ProbeSource(index)]
+        for index, probe in enumerate(experiment.steady_state)
+    }
+    faults = FaultPeriod.of(task_with_runs.runs)
+    return TaskRecord(
+        node,
+        version,
+        traffic=_record_traffic(spans, timeline_traffic(experiment, samples_by_probe, seconds)),
+        probes=tuple(
+            _record_probe(spans, probe, samples_by_probe[probe.name], first_fault_ms)
+            for probe in experiment.steady_state
+        ),
+        task_with_runs=redacted_task_with_runs,
+        clients=record_clients(experiment, faults, samples_by_probe, seconds, listen_addresses or {}),
+    )
 
 
 def _record_traffic(spans: SpanGrid, seconds: Iterable[TrafficSecond]) -> tuple[RecordedTraffic, ...]:
@@ -314,7 +361,7 @@ def _record_probe(
     totals_by_span: dict[int, tuple[_Counts, int]] = {}
     failures: list[tuple[int, ProbeFailure]] = []
     is_traffic_probe = probe.type == traffic.PROBE.type
-    delay_ms = _TRAFFIC_SAMPLE_DELAY_MS if is_traffic_probe else 0
+    delay_ms = TRAFFIC_SAMPLE_DELAY_MS if is_traffic_probe else 0
     for sample in samples:
         index = spans.index_of(sample.at_ms - delay_ms)
         if index is None:
@@ -397,9 +444,9 @@ def merge_traffic(
     return ReportedTraffic(
         requests=tuple(requests),
         failed=tuple(failed),
-        p50=tuple(_quantile(histogram, 0.5) for histogram in latencies),
-        p95=tuple(_quantile(histogram, 0.95) for histogram in latencies),
-        p99=tuple(_quantile(histogram, 0.99) for histogram in latencies),
+        p50=tuple(rounded_quantile(histogram, 0.5) for histogram in latencies),
+        p95=tuple(rounded_quantile(histogram, 0.95) for histogram in latencies),
+        p99=tuple(rounded_quantile(histogram, 0.99) for histogram in latencies),
         phases={
             name: _summarize_period(
                 spans, requests[begin:end], failed[begin:end], latencies[begin:end], sum(is_hung_by_span[begin:end])
@@ -436,15 +483,11 @@ def _summarize_period(
         seconds=sum(count is not None for count in requests) * spans.step_ms / 1000,
         requests=sum(count or 0 for count in requests),
         failed=sum(count or 0 for count in failed),
-        p50=_quantile(merged, 0.5),
-        p95=_quantile(merged, 0.95),
-        p99=_quantile(merged, 0.99),
+        p50=rounded_quantile(merged, 0.5),
+        p95=rounded_quantile(merged, 0.95),
+        p99=rounded_quantile(merged, 0.99),
         hung_seconds=hung_spans * spans.step_ms / 1000,
     )
-
-
-def _quantile(latencies: LogHistogram, fraction: float) -> float | None:
-    return round(latencies.quantile(fraction), 3) if latencies.counts else None
 
 
 def merge_probes(

@@ -31,6 +31,7 @@ from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
+from raftchaos.model.request_names import first_url
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.model.state.runs import ANY_NODE, AWAY_MS_COUNTER, TOUCHED_COUNTER, Effect, Run, RunId, RunStatus
@@ -41,6 +42,7 @@ NOT_REACHED: Final = "notReached"
 """The status of a step or node that had no run."""
 _MAX_PARAMETER_BYTES: Final = 128  # A parameter can be long, such as the body of a response.
 _SHORT_REASON_BYTES: Final = 300  # With each reason cut to this size, a whole evaluation fits into a summary.
+_MAX_URL_BYTES: Final = 80  # Enough to tell two pages of a service apart in a list.
 _SHORT_STEP_NAME_BYTES: Final = 24
 _MAX_EFFECT_COUNT: Final = 2**63 - 1
 _MAP_HEADER_MARGIN_BYTES: Final = 8  # The header of an encoded map grows with the number of its items.
@@ -145,6 +147,8 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The Kubernetes namespace of the experiment's document, or "" if it had none."""
     confined_to: tuple[str, ...] = ()
     """The namespaces outside of which the faults could not act, or nothing if they could act anywhere."""
+    url: str = ""
+    """The URL that the first HTTP probe or load requested, without credentials and query."""
 
     @property
     def reason(self) -> str:
@@ -212,6 +216,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         recovering_ms=task.recovering_since_ms,
         evaluation=evaluation,
         approved_by=task.approved_by,
+        url=clip(first_url(orchestration), _MAX_URL_BYTES),
         exploration=orchestration.explore,
         namespace=orchestration.namespace,
         confined_to=confining_namespaces(orchestration),
@@ -329,7 +334,7 @@ def _drop_dependency_calls(task: FinishedTask) -> FinishedTask:
 
 
 def _drop_probes(task: FinishedTask) -> FinishedTask:
-    return replace(task, evaluation=replace(task.evaluation, probes=()))
+    return replace(task, evaluation=replace(task.evaluation, probes=()), url="")
 
 
 def _drop_assertions(task: FinishedTask) -> FinishedTask:

@@ -8,6 +8,7 @@ can be added up.
 - `traffic_bucket` defines the bucket and its encoding. `traffic_totals` defines the cumulative counters for metrics.
 - `histogram` has the latency histograms. `operations` has the statistics of database and broker commands.
 - `call_log` records when a service called its dependencies, and when requests to the service were in progress.
+- `failure_counts` counts the ways in which requests have failed.
 - `health` computes a score from 0 to 100 for a peer or service.
 - `active_intervals` computes when faults were active.
 - `response_times` computes the latency of a probe (a repeated check of a service) before, during and after faults.

@@ -19,9 +19,11 @@ from msgspec import Meta, Raw, Struct, field
 
 from raftchaos import limits
 from raftchaos.core.stats.call_log import CallLog, RequestPeriod
+from raftchaos.core.stats.failure_counts import FailureCounts
 from raftchaos.core.stats.histogram import MAX_COUNT, LogHistogram
 from raftchaos.core.stats.operations import Operation, Operations
 from raftchaos.errors import UsageError
+from raftchaos.model.state.call_units import CallUnit
 
 _MAX_FAULT_NAMES: Final = 63
 _MAX_PROTOCOL_NAMES: Final = 15
@@ -164,6 +166,9 @@ connections is omitted, because attempts to connect to it cannot be observed.
 """
 
 
+_CallUnits = Annotated[dict[_Name, CallUnit], Meta(max_length=limits.MAX_PROXIES)]
+
+
 class TrafficBucket(Struct):
     """The aggregated events of one interval, which starts at `at` (seconds since the epoch) and lasts `step` seconds.
 
@@ -198,6 +203,10 @@ class TrafficBucket(Struct):
     """In a load's bucket, when the requests that have ended were in progress, on the boot clock."""
     statuses: Annotated[dict[_Name, StatusCounts], _ENDPOINT_LIMIT] = field(default_factory=dict)
     """The redirects and client errors of each endpoint that had any, and of `ALL_ENDPOINTS`."""
+    call_units: _CallUnits = field(default_factory=dict)
+    """What the requests of each entry of `proxies` are."""
+    failures: FailureCounts = ()
+    """In a load's bucket, how its requests failed."""
 
     @property
     def events(self) -> int:
@@ -297,6 +306,34 @@ class _BucketOperations(Struct):
 def decode_operations(data: bytes) -> list[Operation]:
     """Return the command and query statistics of an encoded bucket. Raises UsageError if it is invalid."""
     return _decode(data, _BucketOperations).operations
+
+
+class _BucketCalls(Struct):
+    proxies: Annotated[dict[_Name, RequestTotals], Meta(max_length=limits.MAX_PROXIES)] = field(default_factory=dict)
+    call_units: _CallUnits = field(default_factory=dict)
+
+
+def decode_proxy_calls(data: bytes) -> list[Operation]:
+    """Return the calls through each proxy as one operation, which is named after their `CallUnit`.
+
+    Raises:
+        UsageError: The data is not a valid bucket.
+    """
+    bucket = _decode(data, _BucketCalls)
+    return [
+        Operation(proxy, bucket.call_units.get(proxy, CallUnit.CALLS), totals.requests, totals.errors, totals.latencies)
+        for proxy, totals in bucket.proxies.items()
+        if totals.requests
+    ]
+
+
+class _BucketFailures(Struct):
+    failures: FailureCounts = ()
+
+
+def decode_failures(data: bytes) -> FailureCounts:
+    """Return how the requests of a load's encoded bucket failed. Raises UsageError if the bucket is invalid."""
+    return _decode(data, _BucketFailures).failures
 
 
 def decode_start_time(data: bytes) -> int:

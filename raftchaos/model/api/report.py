@@ -12,19 +12,27 @@ that break the service. A *cell* is the search's result for one fault or one pai
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec import field
 
 from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.base import ApiObject, ApiResponse, MissingNode
+from raftchaos.model.api.diagnosis import ReportedDiagnosis
 from raftchaos.model.api.faults import OperationView
 from raftchaos.model.api.tasks import TaskView
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TaskPeriod = Literal["before", "faults", "after"]
 """A phase of a task: before the first fault, from the first fault to the end of the last one, or afterward."""
+
+TASK_PERIODS: Final[tuple[TaskPeriod, ...]] = ("before", "faults", "after")
+"""The phases in chronological order."""
+
+SERVER_ERROR_CLASS: Final = "5xx"
+"""The status class under which a proxy counts server errors and broken responses."""
 
 TrafficPeriod = Literal[TaskPeriod, "now"]
 """A phase of a task, or the last seconds of a running task."""
@@ -75,6 +83,72 @@ class ReportedProbe(ApiObject, frozen=True):
     """The first failures on each node, oldest first."""
 
 
+class FailureCount(ApiObject, frozen=True):
+    """One kind of failure, and how often it occurred."""
+
+    count: int
+    text: str
+    """The example in words."""
+    failure: ProbeFailure
+    """The first example. Failures are of the same kind if they have the same code and status."""
+
+
+class PeriodTotals(ApiObject, frozen=True):
+    """The requests of one client, or the calls through one proxy, during one phase."""
+
+    requests: int
+    failed: int
+    """The number that failed. For a probe, this includes those that exceeded its time limit."""
+    p50: float | None
+    """The median response time in milliseconds, or null if none was measured.
+
+    A probe measures each check until it passes or fails. Loads and proxies measure only requests that get a response.
+    """
+    p95: float | None
+    p99: float | None
+    hung_seconds: float = 0.0
+    """The total time during which requests were waiting and none got a response. Only stalls of 5 s or more count."""
+    failures: tuple[FailureCount, ...] = ()
+    """The most frequent kinds of failure, in descending order. They are not known for traffic through proxies."""
+    failed_by_status_class: dict[str, int] = field(default_factory=dict)
+    """For observed traffic, the failures in the classes `3xx`, `4xx` and `5xx`. The last includes broken responses."""
+
+
+class ClientKind(StrEnum):
+    """The origin of a client's requests."""
+
+    PROBE = "probe"
+    LOAD = "load"
+    TRAFFIC = "traffic"
+    """The requests that a traffic probe observes at the proxies."""
+
+
+class ReportedClient(ApiObject, frozen=True):
+    """A source of requests that stands for the users of the service."""
+
+    name: str
+    """The name of the probe or load."""
+    kind: ClientKind
+    request: str
+    """The request, such as `GET /cart`, or the observed traffic. It is empty for other checks, such as a command."""
+    via_proxy: str
+    """The proxy to which the requests were sent, or empty if they are not known to have passed through one."""
+    below_ms: float | None
+    """The limit for the response time, or null if there is none."""
+    periods: dict[TaskPeriod, PeriodTotals]
+    """The totals of each phase that had requests."""
+
+
+class ReportedDependency(ApiObject, frozen=True):
+    """The calls through a proxy that clients do not use. They normally go from the service to a dependency."""
+
+    proxy: str
+    """The name of the proxy, or `other` for the total of all proxies beyond the tracking limit."""
+    unit: CallUnit
+    periods: dict[TaskPeriod, PeriodTotals]
+    """The totals of each phase that had calls."""
+
+
 class TrafficPhase(ApiObject, frozen=True):
     """The totals of the clients' traffic during one phase."""
 
@@ -90,14 +164,17 @@ class TrafficPhase(ApiObject, frozen=True):
 
 
 class ReportedTraffic(ApiObject, frozen=True):
-    """The traffic of the task's loads or, if the task has no load, the traffic through all proxies of all nodes.
+    """The traffic that the charts show.
+
+    This is the requests of the task's probes and loads. If the task has no load, and a traffic probe observes a proxy,
+    it is that proxy's traffic. If the task has no requests of its own at all, it is the traffic through all proxies.
 
     Each series has one value for each interval of `stepMs` from `startMs`, with null where no node was observing.
     """
 
     requests: tuple[int | None, ...]
     failed: tuple[int | None, ...]
-    """The requests with a status of 500 or above or an incomplete response. A request is counted when it ends."""
+    """The requests that failed. At a proxy, these have a status of 500 or above or an incomplete response."""
     p50: tuple[float | None, ...]
     """The median latency of the answered requests in milliseconds.
 
@@ -115,6 +192,8 @@ class ReportedTraffic(ApiObject, frozen=True):
 
     In a stall, clients wait for 5 s or more and none gets a response.
     """
+    subject: str = ""
+    """Whose traffic this is, in words."""
 
 
 class ReportedNode(ApiObject, frozen=True):
@@ -220,5 +299,11 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
 
     They are grouped by phase: `before` the first fault, during the `faults`, and `after` the last one.
     """
+    clients: tuple[ReportedClient, ...] = ()
+    """What each probe and load saw before, during and after the faults."""
+    dependencies: tuple[ReportedDependency, ...] = ()
+    """The calls through each of the other proxies."""
+    diagnoses: tuple[ReportedDiagnosis, ...] = ()
+    """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
     search: SearchSummary | None = None
     """The summary of the search for weak spots, or null if the task is not a search or has not started."""

@@ -382,6 +382,8 @@ class TaskRow(ApiResponse, frozen=True):
     """The kind of problem with which the task ends, if any."""
     reasons: tuple[ReasonView, ...] = ()
     """The reasons for the verdict, or for ending early. The main reason comes first."""
+    url: str = ""
+    """The URL that the first HTTP probe or load requests, without credentials and query. It may be truncated."""
 
 
 class TaskView(TaskRow, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ of the storage format. Fields that end in `_ms` and denote a point in time are m
 - `evaluation` records what the probes have shown about the service, and `dependency_calls` which of its dependencies
   their requests use.
 - `probe_failures` defines the ways in which a check can fail, and `probe_counts` the counters of a probe's results.
+- `call_units` names what a proxy counts in each protocol.
 - `nodes` defines the entries of the cluster's registry.
 - `schedules` defines the experiments that start automatically, and the freezes (periods in which no experiment may
   start).

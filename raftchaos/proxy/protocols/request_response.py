@@ -15,6 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol
 
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -82,10 +83,12 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     protocol: ClassVar[str]
     """The protocol's name, as it appears in `Toxic.protocol`."""
+    call_unit: ClassVar[CallUnit] = CallUnit.CALLS
+    """What reports call the requests of the protocol."""
 
     def __init__(self, pipeline: Pipeline, requests: RequestParser) -> None:
         self.pipeline = pipeline
-        self.command_timer = pipeline.command_timer = CommandTimer()
+        self.command_timer = pipeline.command_timer = CommandTimer(self.call_unit)
         """Measures the time from each request to its response."""
         self._request_parser = requests
         # The number of bytes at the start of the parser's buffer that were already relayed.

@@ -158,6 +158,7 @@ class TrafficAggregator:
             # Recently removed proxies can push the number above the limit.
             if len(bucket.proxies) < limits.MAX_PROXIES:
                 bucket.proxies[name] = totals
+                bucket.call_units[name] = counts.call_unit
             # `waiting` summarizes the requests that are still unanswered.
             bucket.waiting = bucket.waiting.plus(totals.waiting)
         remaining_capacity = limits.MAX_BUCKET_SAMPLES - len(bucket.samples)

@@ -9,6 +9,7 @@ from collections import deque
 
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.proxy.stats.counters import SecondCounters
 
 
@@ -20,9 +21,10 @@ class CommandTimer:
     includes any delay that faults add to the response.
     """
 
-    __slots__ = ("_unsent_responses", "counts", "now", "pending_requests")
+    __slots__ = ("_unit", "_unsent_responses", "counts", "now", "pending_requests")
 
-    def __init__(self) -> None:
+    def __init__(self, unit: CallUnit) -> None:
+        self._unit = unit
         self.counts: SecondCounters | None = None
         """The counters of the connection's proxy."""
         self.now = 0.0
@@ -80,6 +82,7 @@ class CommandTimer:
                 break
             responses.popleft()
             if self.counts is not None:
+                self.counts.operation_unit = self._unit
                 self.counts.record_operation(name, now - requested_at, failed=failed)
 
     def abandon_all(self) -> None:

@@ -25,6 +25,7 @@ from raftchaos import limits
 from raftchaos.core.stats.histogram import INDEX_SCALE, MIN_VALUE, bucket_index
 from raftchaos.core.stats.traffic_bucket import OTHER, REQUEST
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.proxy.engine.matcher import path_of
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.stats.calls import CallCounter
@@ -59,6 +60,8 @@ class SecondCounters:
         """Whether the service has ever responded in an opaque protocol. Some services never respond."""
         self.service_speaks_first = False
         """Whether the service sends a greeting before the client sends anything."""
+        self.operation_unit = CallUnit.CALLS
+        """What an exchange in an opaque protocol is, once a protocol filter has recognized an operation."""
         self.clear()
 
     def clear(self) -> None:
@@ -81,6 +84,13 @@ class SecondCounters:
         """The number of requests that a fault affected, by endpoint."""
         self.samples: list[dict[str, Any]] = []
         """Example requests: the first one for each target. They are unrelated to a fault's sample of clients."""
+
+    @property
+    def call_unit(self) -> CallUnit:
+        """What the requests of this second are."""
+        if self.by_endpoint:
+            return CallUnit.REQUESTS
+        return CallUnit.CONNECTIONS if self.opaque["tls"] and not self.opaque["tcp"] else self.operation_unit
 
     def record_request(self, head: RequestHead, status: int, seconds: float) -> None:
         """Record a finished request. `status` is 0 if the connection broke before the response."""

@@ -13,8 +13,9 @@ from raftchaos.api.handlers.reports import merge_report
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.verdict import conclude
 from raftchaos.core.fsm import run_reasons, task_summary
+from raftchaos.core.fsm.client_traffic import TrafficSecond, TrafficSelector
 from raftchaos.core.fsm.progress import Progress
-from raftchaos.core.fsm.task_history import TaskRecord, TaskWithRuns, TrafficSecond, build_record
+from raftchaos.core.fsm.task_history import TaskRecord, TaskWithRuns, build_record
 from raftchaos.core.ports.api_backend import FanoutResult
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
@@ -225,7 +226,7 @@ def _node_record(node: str, record_request: TaskWithRuns, ended_ms: int, breache
         samples += [
             TaskSample(record_request.task.id, ProbeSource(1), sample) for sample in _probe_samples(seconds, breached)
         ]
-    return build_record(node, "0.2.0", record_request, ended_ms, samples, traffic)
+    return build_record(node, "0.2.0", record_request, ended_ms, samples, {TrafficSelector(): traffic})
 
 
 def _traffic_second(rng: random.Random, at_ms: int, breached: bool) -> TrafficSecond:
@@ -246,8 +247,8 @@ def _probe_samples(seconds: Iterable[int], breached: bool) -> Iterable[ProbeSamp
         if elapsed_seconds < -4:
             continue
         if breached and elapsed_seconds in (35, 36):
-            yield ProbeSample(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)))
+            yield ProbeSample(at_ms, ((1, 1),), UnexpectedStatus(502, ("200",)), duration_ms=4)
         elif elapsed_seconds == 50:
             yield ProbeSample(at_ms, ((0, 0),), RESOLVER_DOWN)
         else:
-            yield ProbeSample(at_ms, ((1, 0),))
+            yield ProbeSample(at_ms, ((1, 0),), duration_ms=25)

@@ -114,7 +114,7 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
             assert "verdict passed" in terminal.type(slow)
             failed = terminal.type(slow.replace("slow", "down"), code=1)
             assert "got status 503" in failed
-            assert "look for an unhandled error" in failed
+            assert "why: During the fault at redis, GET / got status 503" in failed
 
 
 def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(terminal: UserTerminal) -> None:

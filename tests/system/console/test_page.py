@@ -88,7 +88,7 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     await browser.until("document.querySelector('.verdict.bad .state')?.innerText === 'failed'")
     await browser.sees("The service did not survive “gone”")
     await browser.click("Report")
-    await browser.sees("Broke after")
+    await browser.sees("Faults stopped")
     await browser.click("Back to the console")
     await browser.sees("The service did not survive “gone”")
 

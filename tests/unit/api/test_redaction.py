@@ -70,7 +70,7 @@ async def test_no_response_contains_a_secret_of_an_experiment(
     driver.finish()
     previous_state = peer.machine.previous_state
     task_with_runs = TaskWithRuns(previous_state.tasks["t"], tuple(previous_state.runs_of("t")))
-    peer.kept["t"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), ())
+    peer.kept["t"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), {})
     await get_all_routes()
     assert {path.split()[0] for path, text in bodies.items() if SECRET in text} == {"/api/v1/backup"}, (
         "only the backup, which is for admins, has the secret"

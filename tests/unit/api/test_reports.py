@@ -24,7 +24,7 @@ async def _run_to_end(served: ServedPeers, document: dict[str, object]) -> TaskR
     driver.end("node-1")
     driver.finish()
     task_with_runs = _task_before_last_command(served.peers[0].machine)
-    record = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), ())
+    record = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), {})
     return record
 
 
@@ -85,7 +85,7 @@ async def test_a_running_task_has_a_provisional_report(served: ServedPeers, docu
     machine = served.peers[0].machine
     now_ms = served.log.now_ms
     task_with_runs = TaskWithRuns(machine.state.tasks["t"], tuple(machine.state.runs_of("t")))
-    record = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", task_with_runs, now_ms, (), ())
+    record = served.peers[0].kept["t"] = build_record("node-1", "0.1.0", task_with_runs, now_ms, (), {})
     async with insecure_client(served.addresses[:1]) as client:
         report = await client.report("t", so_far=True)
     assert report.task.status == "running"

@@ -27,7 +27,7 @@ async def _run_to_end(served: ServedPeers, document: dict[str, Any], **probe: An
     previous_state = served.peers[0].machine.previous_state
     task_with_runs = TaskWithRuns(previous_state.tasks["old"], tuple(previous_state.runs_of("old")))
     for peer in served.peers:
-        peer.kept["old"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), ())
+        peer.kept["old"] = build_record("node-1", "0.1.0", task_with_runs, served.log.now_ms, (), {})
 
 
 async def test_an_ended_task_can_be_rerun(served: ServedPeers, document: dict[str, Any]) -> None:

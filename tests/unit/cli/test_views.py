@@ -182,25 +182,24 @@ def test_the_last_line_of_an_ended_task_is_its_verdict(
     assert capsys.readouterr().out.splitlines()[-1] == last_line
 
 
-def test_a_service_that_broke_is_followed_by_what_to_look_for(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_task_that_was_aborted_is_shown_as_stopped_early(capsys: pytest.CaptureFixture[str]) -> None:
     blackhole_step = step(
         run(status="interrupted", reason="steadyState"), faults=[{"type": "blackhole", "parameters": {}}]
     )
     breach_fields = {"brokeIn": {"step": 0, "atMs": 2_000, "afterMs": 1_000}, "status": "aborted", "verdict": "failed"}
     render(*task_parts(task(steps=[blackhole_step], **breach_fields)))
     text = capsys.readouterr().out
-    assert "look for a missing or long client timeout" in text
+    assert text.startswith("t: stopped early\n")
     assert "the service failed" in text
     assert "steadyState" not in text
 
 
-def test_probe_results_are_shown_as_tables(capsys: pytest.CaptureFixture[str]) -> None:
+def test_without_a_report_the_stored_probe_results_are_shown(capsys: pytest.CaptureFixture[str]) -> None:
     render(*task_parts(task(status="completed", verdict="passed", service=SERVICE)))
     text = capsys.readouterr().out
     assert re.search(r"answers +40 +2 +1\n", text)
     assert re.search(r"answers +before the faults +4 ms +6 ms +9 ms +< 1000 ms\n", text)
     assert re.search(r"answers +during the faults +204 ms +340 ms +990 ms +< 1000 ms\n", text)
-    assert "requests through the proxies: none of 300 requests failed" in text
     assert "\n\n\n" not in text, "one empty line between two tables is enough"
 
 

@@ -11,13 +11,17 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.core.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, TrafficBucket
+from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.core.stats.traffic_bucket import LOAD, REQUEST, PendingRequests, RequestTotals, TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.resolved import ResolvedLoad
+from raftchaos.model.state.call_units import CallUnit
+from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.peer import report_store
 from raftchaos.peer.report_store import ReportStore
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
 from tests.support.probe_results import STATUS_503
+
+_ALL_TRAFFIC = ResolvedProbe("few fail", "traffic", {}, {"errorShareBelow": 0.01})
 
 
 class StoreHarness:
@@ -32,13 +36,13 @@ class StoreHarness:
     def start(self) -> ReportStore:
         clock: Any = SimpleNamespace(wall=lambda: self.driver.now_ms / 1000)
         peer: Any = SimpleNamespace(name="n1", machine=self.driver.machine, clock=clock)
-        store = ReportStore(self.folder, peer, lambda: self.samples)
+        store = ReportStore(self.folder, peer, lambda: self.samples, lambda: {"web": "0.0.0.0:8080"})
         self.driver.machine.events.subscribe(store.on_event)
         return store
 
     def run(self, task: str, **options: Any) -> None:
         """Run a task from its submission to its end."""
-        self.driver.accept(task, orchestration(steady_state=(probe(),), **options))
+        self.driver.accept(task, orchestration(steady_state=(probe(), _ALL_TRAFFIC), **options))
         self.samples = (TaskSample(task, ProbeSource(0), ProbeSample(self.driver.now_ms, ((1, 1),), STATUS_503)),)
         self.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
         self.driver.until(lambda: task in self.driver.state.finished_tasks)
@@ -71,7 +75,7 @@ async def test_a_task_that_follows_at_once_does_not_get_the_traffic_of_the_one_b
 
 async def test_a_running_task_has_a_partial_record(tmp_path: Path) -> None:
     harness = StoreHarness(tmp_path / "reports")
-    harness.driver.accept("t", orchestration(steady_state=(probe(),)))
+    harness.driver.accept("t", orchestration(steady_state=(probe(), _ALL_TRAFFIC)))
     harness.driver.until(lambda: any(run.active_ms for run in harness.driver.state.runs.values()))
     harness.samples = (TaskSample("t", ProbeSource(0), ProbeSample(harness.driver.now_ms, ((1, 1),), STATUS_503)),)
     harness.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 1)}}).encode())
@@ -139,12 +143,35 @@ async def test_the_traffic_of_a_task_with_a_load_is_that_of_the_load(tmp_path: P
     harness.driver.pass_time(2)
     harness.store.on_bucket(TrafficBucket(1, counts={"type": {REQUEST: (50, 50)}}).encode())
     counts = {"type": {LOAD: (25, 5)}, "endpoint": {"load shoppers": (25, 5)}}
-    harness.store.on_load_bucket("t/0", TrafficBucket(1, counts=counts).encode())
+    harness.store.on_load_bucket("t/0", TrafficBucket(1, counts=counts, failures=((STATUS_503, 5),)).encode())
     harness.driver.finish("t")
     harness.store.on_load_bucket("t/0", TrafficBucket(2, counts=counts).encode())
     record = await harness.store.read("t")
     assert record is not None
     assert [(traffic.requests, traffic.failed) for traffic in record.traffic] == [(25, 5)]
+    (client,) = record.clients
+    assert [period.failures for period in client.periods] == [((STATUS_503, 5),)]
+
+
+async def test_an_observed_entry_is_kept_apart_from_the_calls_to_a_dependency(tmp_path: Path) -> None:
+    harness = StoreHarness(tmp_path)
+    totals = {
+        "web": RequestTotals(2, 1, LogHistogram(), PendingRequests()),
+        "db": RequestTotals(40, 0, LogHistogram(), PendingRequests()),
+    }
+    units = {"web": CallUnit.REQUESTS, "db": CallUnit.QUERIES}
+    bucket = TrafficBucket(1, counts={"type": {REQUEST: (42, 1)}}, proxies=totals, call_units=units).encode()
+    harness.store.on_bucket(bucket)  # The baseline arrives before anybody knows which proxy will be observed.
+    entry_probe = ResolvedProbe("users", "traffic", {"proxy": "web"}, {"errorShareBelow": 0.01})
+    harness.driver.accept("t", orchestration(steady_state=(entry_probe,)))
+    harness.store.on_bucket(bucket)
+    record = await harness.store.read_unfinished("t", harness.driver.now_ms)
+    assert record is not None
+    assert sum(traffic.requests for traffic in record.traffic) == 4
+    assert {(calls.proxy, calls.name, calls.requests) for calls in record.proxy_calls} == {
+        ("web", CallUnit.REQUESTS, 4),
+        ("db", CallUnit.QUERIES, 80),
+    }
 
 
 async def test_the_baseline_excludes_traffic_under_earlier_faults(tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def test_the_html_page_loads_nothing_and_allows_no_external_sources() -> None:
     for _, attributes in page.tags:
         assert not {"src", "href", "style", "onload", "onclick"} & set(attributes), attributes
     assert "144 of 1 200 requests of 'few requests fail' failed" in page.text
-    assert "Broke after0.7\N{NO-BREAK SPACE}s of failing payments" in page.text
+    assert "First failure0.7\N{NO-BREAK SPACE}s into the step “failing payments”" in page.text
     assert "The report has no data from node-2: it did not answer within 8 s." in page.text
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from raftchaos.core.fsm.client_traffic import TrafficSecond, TrafficSelector
 from raftchaos.core.fsm.task_history import (
     BASELINE_SECONDS,
     MAX_RECORDED_SECONDS,
     SpanGrid,
     TaskWithRuns,
-    TrafficSecond,
     build_record,
     merge_traffic,
 )
@@ -18,7 +18,6 @@ from raftchaos.model.api.report import ProbeState, ReportedTraffic
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import UnexpectedStatus
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.report.text import phase_cells
 from tests.support.probe_results import RESOLVER_DOWN
 from tests.support.report import experiment_reports
 from tests.support.report.experiment_reports import START_MS
@@ -103,7 +102,7 @@ def test_a_record_has_no_secrets_of_loads() -> None:
     task = experiment_reports.task("loaded")
     orchestration = replace(task.orchestration, load=(ResolvedLoad("shoppers", parameters),))
     task_with_runs = build_record(
-        "n", "1", TaskWithRuns(replace(task, orchestration=orchestration), ()), START_MS, (), ()
+        "n", "1", TaskWithRuns(replace(task, orchestration=orchestration), ()), START_MS, (), {}
     ).task_with_runs
     assert task_with_runs is not None
     (load,) = task_with_runs.task.orchestration.load
@@ -123,9 +122,10 @@ def _merged_traffic(*seconds: tuple[int, int, float], live: bool = False) -> Rep
         for requests, failed, oldest in seconds
     ]
     traffic_seconds = [
-        TrafficSecond.from_bucket(START_MS + 1000 * index, bucket) for index, bucket in enumerate(buckets)
+        TrafficSecond.from_bucket(START_MS + 1000 * index, bucket, TrafficSelector())
+        for index, bucket in enumerate(buckets)
     ]
-    records = [build_record("n", "1", task_with_runs, ended_ms, (), traffic_seconds)]
+    records = [build_record("n", "1", task_with_runs, ended_ms, (), {TrafficSelector(): traffic_seconds})]
     return merge_traffic(SpanGrid.for_task(task, ended_ms), records, START_MS, 0 if live else ended_ms, live=live)
 
 
@@ -150,7 +150,6 @@ def test_a_service_that_hangs_shows_though_no_request_ends() -> None:
     assert [index - BASELINE_SECONDS for index in traffic.hung] == list(range(3, 11))
     faults = traffic.phases["faults"]
     assert (faults.failed, faults.hung_seconds) == (0, 8)
-    assert phase_cells(faults)[1].replace("\u00a0", " ") == "0 %, no response for 8 s"
 
 
 def test_a_long_task_has_longer_spans_and_its_last_hours() -> None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -94,6 +95,7 @@ class MySqlFilter(RequestResponseFilter):
     )
 
     protocol: ClassVar[str] = "mysql"
+    call_unit = CallUnit.QUERIES
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._packet_reader = PacketReader()

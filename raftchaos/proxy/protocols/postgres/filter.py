@@ -18,6 +18,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -68,6 +69,7 @@ class PostgresFilter(RequestResponseFilter):
     )
 
     protocol: ClassVar[str] = "postgresql"
+    call_unit = CallUnit.QUERIES
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._frontend_reader = FrontendReader()

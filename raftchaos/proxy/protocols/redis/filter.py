@@ -20,6 +20,7 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
+from raftchaos.model.state.call_units import CallUnit
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
@@ -89,6 +90,7 @@ class RedisFilter(RequestResponseFilter):
     )
 
     protocol: ClassVar[str] = "redis"
+    call_unit = CallUnit.COMMANDS
 
     def __init__(self, pipeline: Pipeline) -> None:
         self._command_reader = CommandReader()
