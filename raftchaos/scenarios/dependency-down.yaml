@@ -1,4 +1,4 @@
-# A dependency refuses all connections. Name its proxy; otherwise every proxy refuses them.
+# A dependency resets all connections, including those of pools. Name its proxy; otherwise every proxy resets them.
 apiVersion: raftchaos.io/v1
 kind: ChaosOrchestration
 metadata: {name: dependency-down}
@@ -10,6 +10,6 @@ spec:
     - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: it is down
-      scenario: connection_refused
+      scenario: reset_peer
       durationSeconds: 60
       # parameters: {proxy: payments}

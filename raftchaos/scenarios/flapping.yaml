@@ -10,6 +10,6 @@ spec:
     - {name: the service answers, type: http, parameters: {url: "{{ url }}"}, timeoutSeconds: baseline}
   steps:
     - name: gone for five seconds of twenty
-      scenario: connection_refused
+      scenario: reset_peer
       durationSeconds: 120
       parameters: {pulse: {activeSeconds: 5, dormantSeconds: 15}}    # and proxy: payments

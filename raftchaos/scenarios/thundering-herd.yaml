@@ -14,4 +14,4 @@ spec:
       during: [before, after]       # meanwhile it is gone
   recoverWithinSeconds: 30
   steps:
-    - {name: gone, scenario: connection_refused, durationSeconds: 45}
+    - {name: gone, scenario: reset_peer, durationSeconds: 45}
