@@ -48,6 +48,16 @@ A verdict covers the time that was observed. An experiment has three phases. In 
 - **A near miss is inconclusive.** That is the case if one more failure would have exceeded the limit, if results are
   missing next to failures, if an outage after a one-shot fault may have been too long, or if errors continued after a
   step that ended before its target was back. Use a shorter `intervalSeconds` or a longer step to get a clear result.
+- **Scattered errors are not a burst.** Errors with successes between them are disregarded only if they are too
+  concentrated to be chance. To measure their share, an `http` probe makes up to five checks a second for 30 seconds
+  after a failure, one at a time. It does so only for a single GET or HEAD request without `intervalSeconds`, and not
+  if the experiment has a `rate_limit` fault or an assertion about a proxy. It stops when the service is slow, is down,
+  or responds with 429.
+- **The fault must be the cause.** If most bad requests were only slow, and an overload of the machine explains their
+  delay, the task is inconclusive. A busy machine alone is no excuse: it explains neither wrong responses, nor a delay
+  of more than three times what the baseline and the growth of the load predict, nor an injected latency above the
+  limit. An overload that comes from a fault such as `cpu_load`, or that begins with a fault, does not count. The task
+  is also inconclusive if the service was already missing its objective before the first fault.
 
 The task has *failed* if the service broke in any phase, and *passed* if it survived all of them. Otherwise the task is
 *inconclusive*, and the verdict says what was missing, for example a step that did not run or a fault that affected

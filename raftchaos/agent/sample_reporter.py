@@ -30,6 +30,8 @@ from raftchaos.agent.wakeups import wait_for_event
 from raftchaos.core.evaluation.samples import (
     AssertionSource,
     ClientTrafficSource,
+    HostLoad,
+    HostLoadSource,
     LoadSource,
     ProbeSample,
     ProbeSource,
@@ -64,6 +66,7 @@ _MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
 _BASELINE_BUCKETS: Final = 60  # The number of buckets kept while no task runs, as the next task's baseline.
+_BASELINE_HOST_LOADS: Final = 10  # The same for the readings of the machine's load.
 
 _DEFAULT_EXPECTATION: Final = traffic.TrafficExpected(error_share_below=0.01)
 _ALL_TRAFFIC_PROBE: Final = TrafficProbe(traffic.TrafficParameters(), _DEFAULT_EXPECTATION)
@@ -199,6 +202,7 @@ class SampleReporter:
         self._health_thresholds: dict[tuple[str, int], float] = {}
         self._last_health_reading_number = 0
         self._baseline_buckets: deque[tuple[int, bytes]] = deque(maxlen=_BASELINE_BUCKETS)
+        self._unsent_host_loads: deque[ProbeSample] = deque(maxlen=_BASELINE_HOST_LOADS)
         self._wake = asyncio.Event()
         peer.bus.register(SampleAck, self._on_ack)
         peer.log.on_applied(self._refresh)
@@ -284,19 +288,28 @@ class SampleReporter:
         took_ms: float,
         value: float | None = None,
         response_shapes: ResponseBaseline | None = None,
+        *,
+        is_extra: bool = False,
     ) -> None:
         """Record the result of a probe.
 
         Args:
             value: The number that the probe measured, if it measures one.
             response_shapes: The shapes of the good responses, if the probe is collecting its baseline.
+            is_extra: Whether this was an extra check between the regular ones.
         """
         if key in self._probe_sources:
             started_ms = self._now_ms() - int(took_ms)
             self._add(
                 *self._probe_sources[key],
                 ProbeSample(
-                    started_ms, _counts_of(failure), failure, value, int(took_ms), response_shapes=response_shapes
+                    started_ms,
+                    _counts_of(failure),
+                    failure,
+                    value,
+                    int(took_ms),
+                    response_shapes=response_shapes,
+                    is_extra=is_extra,
                 ),
             )
 
@@ -305,6 +318,12 @@ class SampleReporter:
         if key in self._probe_sources:
             task_id, source = self._probe_sources[key]
             self._extend(self._call_timing_sampler.on_probe_request(task_id, source.index, period))
+
+    def on_host_load(self, load: HostLoad) -> None:
+        """Record the load of this machine. The latest readings from before a task are sent when the task begins."""
+        self._unsent_host_loads.append(ProbeSample(self._now_ms(), ((0, 0),), host_load=load))
+        while self._tasks and self._unsent_host_loads:
+            self._add("", HostLoadSource(), self._unsent_host_loads.popleft())
 
     def samples(self) -> tuple[TaskSample, ...]:
         """Return all buffered samples. The same tuple is returned until a sample is added."""

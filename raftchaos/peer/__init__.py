@@ -20,8 +20,8 @@ The logic that acts on the replicated state is in `raftchaos.agent`. This packag
   `orphan_cleanup` reverts the faults that lost peers have left behind.
 - Monitoring: `probe_manager` sets up probes, loads and the hooks of experiments. `analytics_feed` sends data to the
   analyst. `health` computes the peer's health score, and `readiness` says whether the peer is degraded. `processes`
-  measures the resource usage of the child processes. `report_store` keeps data for reports, and `reporting` writes the
-  audit trail and sends notifications.
+  measures the resource usage of the child processes, and `host_load` the overload of the machine. `report_store` keeps
+  data for reports, and `reporting` writes the audit trail and sends notifications.
 - API: `api_backend` and `toxiproxy_backend` serve the HTTP API and the toxiproxy-compatible API, `fanout` queries other
   peers, and `validator_process` parses untrusted documents in a sandbox.
 - `security` manages certificates and tokens.

@@ -33,6 +33,7 @@ from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.runs import RunId
 from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
+from raftchaos.peer.host_load import HostLoadMonitor
 from raftchaos.peer.report_store import ReportStore
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import LoadResult, ProbeResult
@@ -139,6 +140,7 @@ class Monitoring:
         )
         self.load.on_audit_report = self._sample_reporter.on_write_audit
         self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples, listen_addresses)
+        self._host_load_monitor = HostLoadMonitor(clock, self._sample_reporter.on_host_load)
         self.analytics_feed.run_ended_at = self._run_ended_at
         self.analytics_feed.on_bucket = self._on_bucket
         peer.machine.events.subscribe(self._on_event)
@@ -149,6 +151,7 @@ class Monitoring:
             self.analyst,
             self.analytics_feed,
             self._sample_reporter,
+            self._host_load_monitor,
             self._hooks,
             self.probes,
             self.load,
@@ -163,7 +166,12 @@ class Monitoring:
     def _on_probe_result(self, result: ProbeResult) -> None:
         """Pass a probe result to all consumers. Each ignores the keys that are not its own."""
         self._sample_reporter.on_probe_result(
-            result.key, result.failure, result.took_ms, result.measured_value, result.response_shapes
+            result.key,
+            result.failure,
+            result.took_ms,
+            result.measured_value,
+            result.response_shapes,
+            is_extra=result.is_extra,
         )
         if result.period is not None:
             self._sample_reporter.on_probe_request(result.key, result.period)

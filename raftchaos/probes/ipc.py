@@ -95,6 +95,8 @@ class ProbeResult(Record, frozen=True):
     """The shapes of the good responses, if this is an HTTP probe that has no baseline yet."""
     period: RequestPeriod | None = None
     """When the check was in progress, on the boot clock."""
+    is_extra: bool = False
+    """Whether this was an extra check between the regular ones (see `raftchaos.core.evaluation.check_schedule`)."""
 
     @property
     def outcome(self) -> CheckOutcome:

@@ -17,6 +17,7 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from raftchaos.clock import SystemClock
+from raftchaos.core.evaluation.check_schedule import CheckSchedule
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.probes import probe_type
 from raftchaos.model.state.probe_failures import (
@@ -65,7 +66,7 @@ Checks would otherwise stay in step with periodic work of the service, whose cal
 
 
 class ProbeRunner:
-    """Runs each probe immediately and then at its interval. The checks of one probe never overlap."""
+    """Runs each probe immediately and then as its `CheckSchedule` says. The checks of one probe never overlap."""
 
     def __init__(self, access: ProbePolicy | ProbeAccess, on_result: Callable[[ProbeResult], None]) -> None:
         """Create a runner without probes. `access` is passed to `create_prober`."""
@@ -100,16 +101,18 @@ class ProbeRunner:
                 moment would delay each other, which would make their services seem slow.
         """
         prober = create_prober(probe, self._access)
-        next_check_at = time.monotonic() - stagger_fraction * probe.interval_seconds
+        schedule = CheckSchedule(probe, time.monotonic() - stagger_fraction * probe.interval_seconds)
         try:
             while True:
                 probe, _ = self._running[key]  # The timeout may have changed.
                 if isinstance(prober, HttpProber):
                     prober.response_checker.baseline = self._baselines.get(key)
-                self._on_result(await run_probe_once(key, probe, prober))
-                interval_seconds = probe.interval_seconds * random.uniform(1 - _JITTER_SHARE, 1)
-                next_check_at = max(next_check_at + interval_seconds, time.monotonic())
-                await asyncio.sleep(next_check_at - time.monotonic())
+                started_at = time.monotonic()
+                result = await run_probe_once(key, probe, prober)
+                jitter_share = random.uniform(0, _JITTER_SHARE)
+                is_extra = schedule.on_check(started_at, time.monotonic(), result.failure, jitter_share)
+                self._on_result(replace(result, is_extra=is_extra))
+                await asyncio.sleep(schedule.next_check_at - time.monotonic())
         finally:
             await prober.close()
 

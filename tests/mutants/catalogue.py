@@ -783,7 +783,7 @@ MUTANTS = (
     ),
     Mutant(
         "a service with frequent errors cannot pass",
-        "core.evaluation.slo:Objective._are_errors_significant",
+        "core.evaluation.slo:Objective._is_significant_share",
         "_BASELINE_P_VALUE",
         JUDGED,
         "return False",

@@ -24,6 +24,7 @@ from tests.verdicts.situations import (
     TARGETS,
     UNUSED,
     Disruption,
+    Overload,
     Probe,
     Situation,
     Step,
@@ -168,6 +169,24 @@ def _draw_special_case(rng: Random, situation: Situation) -> Situation:
                 probes=pick([(), plain.probes]),
                 writes=True,
                 ledger=pick([False, True]),
+            ),
+            # Errors are scattered over the whole step.
+            replace(plain, service=Service(under=ERRORS, share=pick([0.01, 0.12, 0.3]))),
+            # The machine is busy, which matters only to a service that needs much CPU time.
+            replace(
+                plain,
+                service=Service(under=pick([HEALTHY, HEALTHY, DOWN, HANGS]), busy_ms=pick([5, 5, 40, 150])),
+                probes=(Probe(pick([HTTP, LOAD]), below=pick([0, 300])),),
+                overload=Overload(pick([4, 20]), begins=pick([None, 6, step.seconds + 3])),
+            ),
+            # The service overloads its own machine while its dependency is away.
+            replace(plain, service=Service(under=SLOW, busy_ms=150, spins=pick([4, 20]))),
+            # The service fails anyway, and the probe does not keep the fault from starting.
+            replace(
+                plain,
+                service=Service(before=pick([ERRORS, DOWN]), share=0.5),
+                probes=(Probe(pick([HTTP, PROXY]), during=pick([("chaos",), ("chaos", "after")])),),
+                steps=(replace(step, delay=15),),
             ),
         ]
     )

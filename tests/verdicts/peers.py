@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 from raftchaos.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.agent.sample_reporter import SampleReporter
-from raftchaos.core.evaluation.samples import SampleAck, SampleBatch
+from raftchaos.core.evaluation.check_schedule import CheckSchedule
+from raftchaos.core.evaluation.samples import HostLoad, SampleAck, SampleBatch
 from raftchaos.core.fsm.commands import UpdateProxies
 from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
@@ -17,8 +18,9 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import LOAD as OF_LOAD
 from raftchaos.core.stats.traffic_bucket import PendingRequests, RequestTotals, TrafficBucket, endpoint_of_load
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteSummary
+from raftchaos.model.state.probe_failures import ProbeFailure, ResponseTimeout, SlowResponse
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
-from tests.support.probe_results import FAILURE_BY_OUTCOME
+from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.verdicts.services import HEALTHY, Caller, RequestStream, Response, Service, ServiceState
 from tests.verdicts.situations import LOAD, WRITES
 
@@ -96,14 +98,34 @@ class Peer:
 
     def _set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
         self._probes = {
-            key: self._probes.get(key) or (probe, self._probe_requests(probe)) for key, probe in probes.items()
+            key: self._probes.get(key) or (probe, self._probe_requests(key, probe)) for key, probe in probes.items()
         }
 
-    def _probe_requests(self, probe: ResolvedProbe) -> RequestStream:
-        caller = Caller(int(1000 * probe.timeout_seconds), int(1000 * probe.interval_seconds), waits=True)
+    def _probe_requests(self, key: str, probe: ResolvedProbe) -> RequestStream:
+        first_check_ms = self._cluster.now_ms + 137
+        schedule = CheckSchedule(probe, 0)
+
+        def on_response(response: Response) -> int:
+            failure = self._probe_failure(probe, response)
+            started_at = (response.begin - first_check_ms) / 1000
+            is_extra = schedule.on_check(started_at, (response.end - first_check_ms) / 1000, failure)
+            self._report_check(key, response, failure, is_extra=is_extra)
+            return first_check_ms + round(1000 * schedule.next_check_at)
+
+        caller = Caller(int(1000 * probe.timeout_seconds), waits=True, schedule=on_response)
         # The monitoring system is a separate, healthy service.
         service_state = self._cluster.service_state if probe.type == "http" else ServiceState(Service())
-        return RequestStream(service_state, [caller], self._cluster.now_ms + 137, self._cluster.rng)
+        return RequestStream(service_state, [caller], first_check_ms, self._cluster.rng)
+
+    def _report_check(self, key: str, response: Response, failure: ProbeFailure | None, *, is_extra: bool) -> None:
+        truth = self._cluster.truth
+        self._now = response.end
+        if failure != RESOLVER_DOWN:
+            responses = truth.extra_responses if is_extra else truth.responses
+            status = 200 if failure is None else 0
+            responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
+        self._reporter.on_probe_result(key, failure, response.end - response.begin, is_extra=is_extra)
+        self._reporter.on_probe_request(key, _period_of(response))
 
     def _set_loads(self, loads: Mapping[str, ResolvedLoad]) -> None:
         self._loads = {
@@ -132,15 +154,8 @@ class Peer:
     def advance(self, now: int) -> None:
         """Simulate the tick that ends at `now`."""
         responses = self._cluster.truth.responses
-        for key, (probe, stream) in list(self._probes.items()):
-            for response in stream.advance(now):
-                self._now = response.end
-                outcome = self._probe_outcome(probe, response)
-                if outcome != "unknown":
-                    status = 200 * (outcome == "ok")
-                    responses[int(key.rpartition("/")[2])].append(response._replace(status=status, by=self.name))
-                self._reporter.on_probe_result(key, FAILURE_BY_OUTCOME[outcome], response.end - response.begin)
-                self._reporter.on_probe_request(key, _period_of(response))
+        for _, stream in list(self._probes.values()):
+            stream.advance(now)
         self._now = now
         for name, stream, ended in self._loads.values():
             new = stream.advance(now)
@@ -148,17 +163,22 @@ class Peer:
             source = WRITES if name == WRITES else LOAD
             responses[source] += [load_response._replace(by=self.name) for load_response in new]
 
-    def _probe_outcome(self, probe: ResolvedProbe, response: Response) -> str:
-        if probe.type == "http":
-            fast = response.end - response.begin < probe.expect.get("belowMs", 1e9)
-            return "ok" if response.status == 200 and fast else "bad"
-        if self._cluster.is_monitoring_down(response.begin):
-            return "unknown"
-        return "ok" if self._cluster.service_state.state == HEALTHY else "bad"
+    def _probe_failure(self, probe: ResolvedProbe, response: Response) -> ProbeFailure | None:
+        if probe.type != "http":
+            if self._cluster.is_monitoring_down(response.begin):
+                return RESOLVER_DOWN
+            return None if self._cluster.service_state.state == HEALTHY else STATUS_503
+        duration_ms = response.end - response.begin
+        if response.status != 200:
+            return ResponseTimeout(probe.timeout_seconds) if duration_ms >= 1000 * probe.timeout_seconds else STATUS_503
+        limit_ms = probe.expect.get("belowMs")
+        return SlowResponse(duration_ms, limit_ms) if limit_ms and duration_ms >= limit_ms else None
 
     def on_bucket(self, bucket: TrafficBucket) -> None:
         """Report one second of traffic of the peer's proxies and loads."""
         self._reporter.on_bucket(bucket.encode())
+        if self._cluster.situation.overload.is_visible:
+            self._reporter.on_host_load(HostLoad(self._cluster.service_state.slowdown, loop_lag_ms=0))
         self.proxy_usage.on_bucket(bucket.encode())
         if self._write_audits:
             self._report_write_audits()

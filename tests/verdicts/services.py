@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from heapq import heappop, heappush
 from math import ceil
@@ -26,6 +27,8 @@ FOREVER_SECONDS = 1e9
 """A duration that outlasts any experiment."""
 USUAL_LATENCY_MS = 20
 """The response time of a healthy service."""
+BUSY_TIME_VARIATION = (0.5, 1.5)
+"""The lowest and the highest factor by which the CPU time of a request differs from the average."""
 
 
 @dataclass(frozen=True)
@@ -63,6 +66,10 @@ class Service:
     """Whether its pages call the dependency."""
     polls_per_second: float = 0
     """The rate at which a background worker calls the dependency."""
+    busy_ms: float = 0
+    """The average time for which a request keeps a CPU busy. A busy machine stretches this time."""
+    spins: float = 1
+    """The factor by which the service itself slows its machine down under a harmful fault."""
     read_only: float = 0
     """If nonzero, the service refuses writes under a harmful fault, and for this long afterwards."""
 
@@ -77,6 +84,8 @@ class ServiceState:
         """The time for which the current fault has hurt the service."""
         self._off_for_ms = -1  # The time since the last harmful fault, or -1 if there was none.
         self._age_seconds = 0.0
+        self.neighbor_slowdown = 1.0
+        """The factor by which other programs slow the service's machine down."""
         self.calls = 0
         """The number of calls to the dependency in the current tick."""
         self.call_times: list[int] = []
@@ -121,6 +130,11 @@ class ServiceState:
             return service.under if 0 <= since < service.lasts and away else HEALTHY
         since = self._off_for_ms / 1000 - service.after_begins
         return service.after if self._off_for_ms >= 0 and 0 <= since < service.after_lasts else HEALTHY
+
+    @property
+    def slowdown(self) -> float:
+        """The factor by which the service's machine is slowed down."""
+        return self.neighbor_slowdown * (self.service.spins if self.hurt_for_ms else 1)
 
     @property
     def refuses_writes(self) -> bool:
@@ -175,6 +189,8 @@ class Caller(NamedTuple):
     latency_ms: int = USUAL_LATENCY_MS
     writes: bool = False
     """Whether the requests are writes."""
+    schedule: Callable[[Response], int] | None = None
+    """A function that takes each response and returns the time of the next request, instead of `every` and `pause`."""
 
 
 class Response(NamedTuple):
@@ -241,6 +257,8 @@ class RequestStream:
         if service_state.state == HANGS:
             return Response(begin, deadline, 0) if deadline <= now else None
         end = at + max(caller.latency_ms, int(service_state.service.slow_ms) if service_state.state == SLOW else 0)
+        if busy_ms := service_state.service.busy_ms:
+            end += int(busy_ms * service_state.slowdown * self._rng.uniform(*BUSY_TIME_VARIATION))
         return Response(begin, end, 200) if end <= deadline else Response(begin, deadline, 0)
 
     def _complete_or_keep(self, request: Request, response: Response | None, now: int, ended: list[Response]) -> None:
@@ -252,6 +270,8 @@ class RequestStream:
         caller = self._callers[request.caller]
         if response.status != 200 and request.retries:
             heappush(self._due, Request(response.end + 100, request.caller, request.retries - 1))
+        elif caller.schedule:
+            heappush(self._due, Request(caller.schedule(response), request.caller, caller.retries))
         elif caller.waits:
             begin = max(response.begin + caller.every, response.end + caller.pause)
             heappush(self._due, Request(begin, request.caller, caller.retries))

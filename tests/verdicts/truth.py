@@ -44,6 +44,8 @@ class Truth:
     ticks: list[Tick] = field(default_factory=list)
     responses: dict[str | int, list[Response]] = field(default_factory=lambda: defaultdict(list))
     """The responses to the clients (PROXY), to the loads (LOAD, WRITES), and to each polling probe (by index)."""
+    extra_responses: dict[int, list[Response]] = field(default_factory=lambda: defaultdict(list))
+    """The responses to the checks that a polling probe made between its regular ones."""
     affected_calls: dict[tuple[StepKey, str], int] = field(default_factory=lambda: defaultdict(int))
     """The number of the service's calls that a step's faults affected, by step and node."""
     active_seconds: dict[tuple[StepKey, str], float] = field(default_factory=lambda: defaultdict(float))

@@ -177,9 +177,9 @@ spec:
                         lost), targets, {names} or {selector}.'
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
-                      description: How often the probe runs, in seconds, 0.1 to 3600; default 1.
+                      description: How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and
+                        an `http` probe that only reads runs up to five times a second while it sees scattered errors.
                       type: number
-                      default: 1.0
                       minimum: 0.1
                       maximum: 3600
                     timeoutSeconds:

@@ -13,6 +13,7 @@ strings.
 
 The main modules, in the order in which data flows:
 
+- `check_schedule`: when a probe checks the service.
 - `samples` and `traffic`: what the nodes send, and how requests are counted per second.
 - `status_baseline`: which redirects and client errors in the traffic through a proxy count as failures.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
@@ -20,8 +21,8 @@ The main modules, in the order in which data flows:
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `response_baselines`: what good HTTP responses looked like before the first fault.
 - `recovery`: whether the service recovered after the faults.
-- `periodicity` and `confounders`: explanations for a breach other than the faults. `confinement` decides whether
-  another task could have reached the service.
+- `periodicity`, `confounders` and `overload`: explanations for a breach other than the faults. `confinement` decides
+  whether another task could have reached the service.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
 - `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed
   nothing, and `exposure` to summarize them.

@@ -5,12 +5,12 @@ node. A breach with a confounder proves nothing about the service. These events 
 
 - A node was *absent*: its raftchaos process (the *peer*) restarted, it was lost, drained or removed, or it never
   started its run.
-- A target node was overloaded, unless the experiment's own faults may have caused the overload.
+- A target node reported a problem of its own, unless the experiment's faults may have caused that problem.
 - Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active, and could have reached the service (see the module `confinement`).
 
-A response can also be late because the machine that measures it is busy. This module ignores that case, because
-`raftchaos.probes.runner` already reports the result of such a measurement as unknown.
+These events can explain any kind of failure. `raftchaos.core.evaluation.overload` finds the confounders that explain
+only slow responses.
 """
 
 from __future__ import annotations

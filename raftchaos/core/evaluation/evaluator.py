@@ -27,7 +27,7 @@ the same conclusions as the old one. All times are in milliseconds on the clock 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -36,6 +36,7 @@ from msgspec.structs import replace
 from raftchaos.core.evaluation.assertions import AssertionEvaluator
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
+from raftchaos.core.evaluation.overload import HostLoadHistory, explain_slowness, find_slowness
 from raftchaos.core.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
 from raftchaos.core.evaluation.reach import ReachEvaluator, ReachResult
 from raftchaos.core.evaluation.recovery import (
@@ -69,6 +70,7 @@ from raftchaos.core.stats.response_times import response_times
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import Observation
 from raftchaos.model.reasons.steady_state import (
+    AfterOneShotFault,
     Confounded,
     Confounder,
     DuringFaults,
@@ -281,15 +283,14 @@ class _WindowEvidence:
             objective.stats.current_outage(now_ms).measurements for objective in self._objectives
         )
 
-    def first_breach(self) -> tuple[Objective, Observation, PulseWindow | None] | None:
-        """Return the first objective that is certainly breached, or None.
+    def breaches(self) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
+        """Yield each objective that is certainly breached.
 
-        The objective is returned with the evidence and, if a pulse view showed the breach, the kind of that view.
+        The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
         """
         for objective in [*self._objectives, *self._views]:
             if breach := objective.breach(self._now_ms, has_ended=self._window.has_ended):
-                return objective, breach, self._view_window if objective in self._views else None
-        return None
+                yield objective, breach, self._view_window if objective in self._views else None
 
     def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
         """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
@@ -355,6 +356,7 @@ class SteadyStateEvaluator(Evaluator):
         self._clients = {"": ClientTraffic()}
         """The traffic of each task's loads, keyed by task ID. The key "" holds the traffic through the proxies."""
         self._probe_assignment = ProbeAssignmentCache()
+        self._host_load = HostLoadHistory()
         self._first_update_ms = 0
         self._now_ms = 0
         self._state = ClusterState()
@@ -363,7 +365,9 @@ class SteadyStateEvaluator(Evaluator):
         """Record new samples of a node, which must be in their original order."""
         for task_sample in samples:
             task = state.tasks.get(task_sample.task)
-            if isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
+            if (host_load := task_sample.sample.host_load) is not None:
+                self._host_load.add(node, task_sample.sample.at_ms, host_load)
+            elif isinstance(task_sample.source, ClientTrafficSource) and (task is not None or not task_sample.task):
                 self._clients.setdefault(task_sample.task, ClientTraffic()).on_sample(node, task_sample.sample)
             elif task is not None and not _missed_baseline(task, task_sample):
                 monitor = self._monitor_for(task)
@@ -396,6 +400,7 @@ class SteadyStateEvaluator(Evaluator):
         self._clients = {
             task_id: traffic for task_id, traffic in self._clients.items() if not task_id or task_id in state.tasks
         }
+        self._host_load.retain_nodes(state.nodes)
         earliest_start_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
         for traffic in self._clients.values():
             traffic.forget_before(earliest_start_ms)
@@ -472,10 +477,20 @@ class SteadyStateEvaluator(Evaluator):
     def _outcome_if_breached(
         self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
     ) -> WindowOutcome | None:
-        """Return the outcome of a window in which an objective was certainly breached, and otherwise None."""
-        breach = evidence.first_breach()
-        if breach is None:
-            return None
+        """Return the outcome of a window in which an objective was certainly breached, and otherwise None.
+
+        A breach that only the faults can explain takes precedence over a confounded one.
+        """
+        outcomes = (self._outcome_of_breach(task, fault_window, evidence, breach) for breach in evidence.breaches())
+        return min(outcomes, key=lambda outcome: outcome.is_confounded, default=None)
+
+    def _outcome_of_breach(
+        self,
+        task: Task,
+        fault_window: FaultWindow,
+        evidence: _WindowEvidence,
+        breach: tuple[Objective, Observation, PulseWindow | None],
+    ) -> WindowOutcome:
         objective, observation, pulse_view = breach
         since_ms, until_ms = objective.breach_interval(self._now_ms)
         faults_started_ms = min((run.active_ms for run in fault_window.runs if run.active_ms), default=0)
@@ -487,6 +502,7 @@ class SteadyStateEvaluator(Evaluator):
         ]
         finding = DuringFaults(exposures(task, suspect_runs, self._now_ms), observation, pulse_view)
         confounder = self._find_confounder(task, fault_window.runs, since_ms, until_ms)
+        confounder = confounder or self._find_independent_cause(task, observation.probe_names(), since_ms, until_ms)
         reason = Confounded(finding, confounder) if confounder else finding
         return evidence.outcome(
             Survival.BROKE, reason, BreachLocation(fault_window.step, since_ms, since_ms - faults_started_ms)
@@ -524,7 +540,6 @@ class SteadyStateEvaluator(Evaluator):
         first write preserves the results measured during the faults, in case the node that measured them is lost during
         recovery.
         """
-        monitor = self._monitor_for(task)
         runs = self._state.runs_of(task.id)
         summaries = self._summarize_probes(task, runs)
         if not task.started_ms:
@@ -547,7 +562,7 @@ class SteadyStateEvaluator(Evaluator):
                 else client_summary,
                 fault_summary=None if task.final_status else summarize_faults(task, runs, summaries),
                 probes=summaries,
-                assertions=monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, {}),
+                assertions=self._evaluate_assertions(task, fault_period, summaries, {}),
             )
 
         statuses = self._statuses(task, ProbePhase.AFTER)
@@ -555,7 +570,7 @@ class SteadyStateEvaluator(Evaluator):
         recovery = self._evaluate_recovery(task, recovery_start_ms, statuses)
         probe_names = [probe.name for probe in task.orchestration.steady_state if ProbePhase.AFTER in probe.during]
         status_by_probe = dict(zip(probe_names, statuses, strict=True))
-        assertions = monitor.assertions.evaluate(fault_period, self._live_nodes(), summaries, status_by_probe)
+        assertions = self._evaluate_assertions(task, fault_period, summaries, status_by_probe)
         return replace(
             task.evaluation,
             recovery_failure=recovery.breach,
@@ -568,6 +583,26 @@ class SteadyStateEvaluator(Evaluator):
 
     def evaluate_reach(self, task: Task) -> ReachResult:
         return self._monitor_for(task).reach.evaluate(task, self._state.runs_of(task.id), self._state.nodes)
+
+    def _evaluate_assertions(
+        self,
+        task: Task,
+        period: FaultPeriod,
+        summaries: Collection[StoredProbeSummary],
+        recovery_statuses: Mapping[str, SloStatus],
+    ) -> tuple[StoredAssertionResult, ...]:
+        """Evaluate the assertions. A violation by a probe's bad requests is undecided if it has another cause."""
+        results = self._monitor_for(task).assertions.evaluate(period, self._live_nodes(), summaries, recovery_statuses)
+        attributed_results = []
+        for assertion, result in zip(task.orchestration.assertions, results, strict=True):
+            cause = None
+            if result.held is False and assertion.kind is AssertionKind.HOLDS:
+                cause = self._find_independent_cause(task, [assertion.subject], period.start_ms, period.end_ms)
+            elif result.held is False and assertion.kind is AssertionKind.RECOVERS:
+                deadline_ms = period.end_ms + int(1000 * assertion.threshold)
+                cause = self._find_independent_cause(task, [assertion.subject], deadline_ms, self._now_ms)
+            attributed_results.append(replace(result, reason=cause, held=None) if cause else result)
+        return tuple(attributed_results)
 
     def _summarize_probes(self, task: Task, runs: Sequence[Run]) -> tuple[StoredProbeSummary, ...]:
         """Return the current summary of each probe of a task."""
@@ -663,9 +698,20 @@ class SteadyStateEvaluator(Evaluator):
                     return Recovery(is_decided=False)
         breach_start_ms, breach_end_ms = result.breach_interval
         since_ms = breach_start_ms or monitor.last_healthy_ms or faults_ended_ms - _CONFOUNDER_LOOKBACK_MS
-        if result.breach and (confounder := self._find_confounder(task, (), since_ms, breach_end_ms)):
-            return Recovery(is_decided=True, inconclusive=Confounded(result.breach, confounder))
-        return result
+        if result.breach is None:
+            return result
+        confounder = self._find_confounder(task, (), since_ms, breach_end_ms)
+        if confounder is None and isinstance(result.breach, AfterOneShotFault):
+            confounder = self._find_independent_cause(task, result.breach.probe_names(), since_ms, breach_end_ms)
+        elif confounder is None:
+            deadline_ms = faults_ended_ms + int(1000 * task.orchestration.recover_within_seconds)
+            late_probes = [
+                series.probe.name
+                for series, status in zip(monitor.series_in_phase(ProbePhase.AFTER), statuses, strict=True)
+                if status.last_unhealthy_ms > deadline_ms
+            ]
+            confounder = self._find_independent_cause(task, late_probes, deadline_ms, self._now_ms)
+        return Recovery(is_decided=True, inconclusive=Confounded(result.breach, confounder)) if confounder else result
 
     def _statuses(self, task: Task, phase: ProbePhase) -> list[SloStatus]:
         return [series.status(self._now_ms) for series in self._monitor_for(task).series_in_phase(phase)]
@@ -710,6 +756,28 @@ class SteadyStateEvaluator(Evaluator):
     def _find_confounder(self, task: Task, runs: Sequence[Run], since_ms: int, until_ms: int = 0) -> Confounder | None:
         """Return an event in this period, other than the faults, that may have caused a failure, or None."""
         return find_confounder(self._state, task, runs, since_ms, until_ms or self._now_ms)
+
+    def _find_independent_cause(
+        self, task: Task, probe_names: Collection[str], since_ms: int, until_ms: int
+    ) -> Confounder | None:
+        """Return why these probes would have had bad requests in this period even without the faults, or None.
+
+        The result is None unless there is such a cause for each of the probes.
+        """
+        runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
+        if not runs:
+            return None
+        assignments = self._probe_assignment.nodes_by_probe(task, self._state.nodes)
+        causes: list[Confounder | None] = []
+        for series, probing_nodes in zip(self._monitor_for(task).probe_series, assignments, strict=True):
+            if series.probe.name not in probe_names:
+                continue
+            cause: Confounder | None = series.baseline_failure()
+            if cause is None and (slowness := find_slowness(task, runs, series, since_ms, until_ms)):
+                nodes = sorted({*probing_nodes, *(run.node for run in runs)})
+                cause = explain_slowness(task, runs, slowness, self._host_load, nodes)
+            causes.append(cause)
+        return causes[0] if causes and all(causes) else None
 
     def _monitor_for(self, task: Task) -> _TaskMonitor:
         monitor = self._monitors.get(task.id)

@@ -17,12 +17,14 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core.evaluation.check_schedule import is_rate_limited
 from raftchaos.core.evaluation.periodicity import Periodicity, detect_periodicity
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.slo import Objective, SloStatus
@@ -41,8 +43,9 @@ from raftchaos.model.reasons.observations import (
     ProbeNotReported,
     RequestsHanging,
 )
+from raftchaos.model.reasons.steady_state import FailingBeforeFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SourcePolicy
 from raftchaos.records.record import MAX_INT64
 
 _FAILOVER_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 2 * limits.PING_INTERVAL
@@ -63,6 +66,8 @@ _NO_TRAFFIC_SECONDS: Final = 60.0
 """The time without any request after which the service counts as unobservable."""
 _BASELINE_MEASUREMENTS: Final = 100
 """The number of measurements before the first fault that form the baseline."""
+_RATE_LIMIT_PERIOD_MS: Final = 60_000
+"""For how long a request may count toward a service's rate limit. Most limits apply per second or per minute."""
 _MAX_RESPONSE_TIMES: Final = 10_000
 """The number of response times that are kept."""
 
@@ -161,6 +166,41 @@ class ProbeSeries(ABC):
             return None
         return detect_periodicity(history, faults_ended_ms)
 
+    @property
+    def allowed_share(self) -> float:
+        """The highest share of bad requests that any of the objectives allows."""
+        return max(objective.allowed_share for objective in self._new_objectives())
+
+    def measurements_between(self, since_ms: int, until_ms: int) -> list[Measurement]:
+        """Return the recent measurements of completed requests that overlap a period (see `_worst_of_each`)."""
+        recent = _worst_of_each(measurements for _, measurements in self._recent)
+        return [
+            measurement for measurement in recent if since_ms < measurement.end_ms and measurement.begin_ms <= until_ms
+        ]
+
+    def baseline_measurements(self) -> list[Measurement]:
+        """Return the measurements of the requests that ended before the first fault (see `_worst_of_each`)."""
+        baseline = _worst_of_each(chain.from_iterable(self._baseline.values()))
+        return [measurement for measurement in baseline if measurement.end_ms <= self._first_fault_ms]
+
+    def baseline_failure(self) -> FailingBeforeFaults | None:
+        """Return the evidence that the probe was missing its objective when the first fault began, or None.
+
+        This is possible only for a probe that does not apply before the faults, since any other one delays them.
+        """
+        if ProbePhase.BEFORE in self.probe.during:
+            return None
+        for baseline in self._baseline.values():
+            for index, objective in enumerate(self._new_objectives()):
+                for measurements in baseline:
+                    if measurements[index].end_ms <= self._first_fault_ms:
+                        objective.observe(measurements[index])
+                stats = objective.reported_stats
+                has_too_many_errors = stats.bad > max(1, objective.allowed_share * stats.total)
+                if has_too_many_errors and not objective.status(self._first_fault_ms).holds:
+                    return FailingBeforeFaults(self.probe.name, round(stats.total), round(stats.bad))
+        return None
+
     def objectives_in(self, window: FaultWindow) -> list[Objective]:
         """Return the objectives of all vantage points in a window, or new ones if the window has no measurements."""
         matching = (objectives for (key, _), objectives in self._by_window.items() if key == window.key)
@@ -246,7 +286,9 @@ class PolledSeries(ProbeSeries):
 
     def __init__(self, probe: ResolvedProbe, new_objectives: ObjectiveFactory) -> None:
         super().__init__(probe, new_objectives)
-        self._buffered: list[tuple[str, Measurement]] = []
+        self._buffered: list[tuple[str, Measurement, bool]] = []
+        """The vantage point and measurement of each unprocessed check, and whether it is an extra check."""
+        self._last_extra_check_ms = -_RATE_LIMIT_PERIOD_MS
         self._last_value_ms = 0
         """The time of the sample with `last_value`. A new leader may receive older samples after newer ones."""
         self._last_report_ms: dict[str, int] = {}
@@ -261,6 +303,12 @@ class PolledSeries(ProbeSeries):
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         total, bad = sample.counts[0]
+        if sample.is_extra:
+            self._last_extra_check_ms = sample.at_ms
+        if is_rate_limited(sample.failure) and 0 <= sample.at_ms - self._last_extra_check_ms < _RATE_LIMIT_PERIOD_MS:
+            # The probe's own extra checks may have used up the quota, so this response says nothing about the faults.
+            total = 0
+            bad = 0
         self.total += total
         self.bad += bad
         if total:
@@ -278,15 +326,20 @@ class PolledSeries(ProbeSeries):
             self.response_times.append((sample.at_ms, sample.duration_ms))
         failure = sample.failure if bad else None
         vantage = "" if self.probe.source_nodes is SourcePolicy.ONE else node
-        self._buffered.append(
-            (vantage, Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure))
-        )
+        measurement = Measurement(sample.at_ms, sample.at_ms + sample.duration_ms, total, bad, failure)
+        self._buffered.append((vantage, measurement, sample.is_extra))
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
         buffered = self._buffered
         self._buffered = []
-        for vantage, measurement in buffered:
-            self._record(vantage, (measurement,), windows)
+        for vantage, measurement, is_extra in buffered:
+            if not is_extra:
+                self._record(vantage, (measurement,), windows)
+                continue
+            for window in windows:
+                if window.interval_for(measurement.begin_ms, measurement.end_ms, good=not measurement.bad):
+                    (objective,) = self._get_or_create_objectives(self._by_window, window, vantage)
+                    objective.observe_extra(measurement)
 
     def unobservable_reason(self, now_ms: int, nodes: Sequence[str]) -> Observation | None:
         probe = self.probe
@@ -479,6 +532,14 @@ class TrafficSeries(ProbeSeries):
                 is_pending=True,
             )
             self._record("", tuple(good_second if outcome.is_served else bad_second for outcome in outcomes), windows)
+
+
+def _worst_of_each(samples: Iterable[tuple[Measurement, ...]]) -> Iterator[Measurement]:
+    """Yield the measurement with the most bad requests of each sample in which any request ended."""
+    for measurements in samples:
+        worst = max(measurements, key=lambda measurement: measurement.bad)
+        if worst.total and not worst.is_pending:
+            yield worst
 
 
 def _merge_samples(first: ProbeSample, second: ProbeSample) -> ProbeSample:

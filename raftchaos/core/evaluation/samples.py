@@ -53,15 +53,28 @@ class CallTimingSource(Record, frozen=True, array_like=True, tag="calls"):
     """The source of samples that hold nothing but `CallTimings`, and the time at which the node created them."""
 
 
-SampleSource = ProbeSource | AssertionSource | LoadSource | ClientTrafficSource | CallTimingSource
-
-
 class CallTimings(Record, frozen=True, array_like=True):
     """When calls went through a node's proxies, and when the requests that the node sent were in progress."""
 
     call_log: CallLog | None
     requests: dict[Count, list[RequestPeriod]]
     """The requests of each probe and load. The probes have their indexes as keys, and the loads follow them."""
+
+
+class HostLoadSource(Record, frozen=True, array_like=True, tag="host"):
+    """The source of samples that describe the load of a node's machine. They belong to no task."""
+
+
+SampleSource = ProbeSource | AssertionSource | LoadSource | ClientTrafficSource | CallTimingSource | HostLoadSource
+
+
+class HostLoad(Record, frozen=True, array_like=True):
+    """The load of a machine during a short period."""
+
+    slowdown: Finite
+    """The estimated factor by which a program takes longer than on an idle machine. It is at least 1."""
+    loop_lag_ms: Count
+    """The delay with which the event loop of raftchaos ran a timer."""
 
 
 class ProbeSample(Record, frozen=True, array_like=True):
@@ -96,6 +109,10 @@ class ProbeSample(Record, frozen=True, array_like=True):
     """For a `CallTimingSource`, the timing data."""
     statuses: StatusCounts = NO_STATUS_COUNTS
     """For the traffic through proxies, the redirects and client errors. `counts` treats them as good."""
+    is_extra: bool = False
+    """Whether this is an extra check between a probe's regular ones (see `check_schedule`)."""
+    host_load: HostLoad | None = None
+    """For `HostLoadSource`, the load in the second before `at_ms`."""
 
     @property
     def is_stalled(self) -> bool:

@@ -27,6 +27,7 @@ from collections.abc import Sequence
 from math import ceil
 from typing import Final, NamedTuple
 
+from raftchaos.core.evaluation.check_schedule import MAX_CHECKS_PER_INTERVAL
 from raftchaos.core.evaluation.sequential_test import (
     ALPHA,
     FULL_WEIGHT_REQUESTS,
@@ -93,7 +94,7 @@ _MIN_HEALTHY_STREAK_MS: Final = 7_000
 A shorter streak could occur by chance while half of the service is down.
 """
 _CONCLUSIVE_MEASUREMENTS: Final = 100
-"""The number of measurements that suffices to decide whether intermittent failures have stopped."""
+"""The number of measurements that suffices to judge intermittent failures."""
 
 _MAX_TRAFFIC_COVERAGE_MS: Final = 10_000
 """The longest time that one second of traffic covers if no further requests follow."""
@@ -183,6 +184,9 @@ class Objective:
         """Record the next measurement, which began in `interval`."""
         self.stats.observe(measurement, interval)
 
+    def observe_extra(self, measurement: Measurement) -> None:
+        """Record an extra check (see `check_schedule`). Only the objective of a polled probe has a use for it."""
+
     def observe_partial(self, measurement: Measurement) -> None:
         """Count requests that lie only partly within the window.
 
@@ -250,9 +254,13 @@ class Objective:
 
     def _are_errors_significant(self, *, has_ended: bool) -> bool:
         """Return whether the errors outside the worst burst significantly exceed the objective and the baseline."""
-        total, bad = self._counts_without(self.stats.widest_burst)
+        total, bad = _counts_without(self.stats, self.stats.widest_burst)
+        return has_ended and self._is_significant_share(total, bad)
+
+    def _is_significant_share(self, total: float, bad: float) -> bool:
+        """Return whether these counts of a complete window significantly exceed the objective and the baseline."""
         baseline_total, baseline_bad = self._baseline_counts
-        if not has_ended or binomial_tail_bound(self.allowed_share, total, bad) >= _ALPHA_RELAXATION * self._alpha:
+        if binomial_tail_bound(self.allowed_share, total, bad) >= _ALPHA_RELAXATION * self._alpha:
             return False
         # The errors count only if the baseline was significantly better: it had more good requests than would be
         # expected at the window's error rate.
@@ -305,13 +313,19 @@ class Objective:
     def possible_error_breach(self, *, burst_has_ended: bool = True) -> Observation | None:
         """Return the evidence that the share of bad requests may be too high, or None.
 
-        The worst burst is disregarded if it has ended and the window has several good requests.
+        The tolerated burst is disregarded if it has ended and the window has several good requests.
         """
-        total = self.stats.total
-        bad = self.stats.bad
-        if burst_has_ended and total - bad > _BURST_END_STREAK:
-            total, bad = self._counts_without(self.stats.worst_burst)
-        return None if self._is_within_share(total, bad) else self._too_many_errors()
+        return self._too_many_errors() if self._may_exceed_share(burst_has_ended=burst_has_ended) else None
+
+    def _may_exceed_share(self, *, burst_has_ended: bool) -> bool:
+        return not self._meets_share(self.stats, burst_has_ended=burst_has_ended)
+
+    def _meets_share(self, stats: WindowStats, *, burst_has_ended: bool) -> bool:
+        if not burst_has_ended or stats.total - stats.bad <= _BURST_END_STREAK:
+            return self._is_within_share(stats.total, stats.bad)
+        # Without the worst burst, its good requests are gone too, so they cannot make up for errors at other times.
+        bursts = (stats.worst_burst, stats.tolerated_burst)
+        return all(self._is_within_share(*_counts_without(stats, burst)) for burst in bursts)
 
     def possible_outage_breach(self, until_ms: int, *, is_one_shot: bool = True) -> Observation | None:
         """Return the evidence that an outage may have been longer than tolerated, or None.
@@ -395,11 +409,6 @@ class Objective:
         """
         return bad <= 0 or bad + 1 <= self.allowed_share * total
 
-    def _counts_without(self, burst: tuple[float, float]) -> tuple[float, float]:
-        """Return the (total, bad) requests outside a burst. Note that `burst` has the opposite order: (bad, total)."""
-        burst_bad, burst_total = burst
-        return self.stats.total - burst_total, self.stats.bad - burst_bad
-
     def _error_count(self) -> ErrorCount:
         """Return the counts on which a breach or an inconclusive result rests."""
         return WrongAnswers(self._probe_name, self.stats.total, self.stats.bad, self.stats.last_failure)
@@ -409,8 +418,19 @@ class Objective:
         return TooManyErrors(self._error_count(), self.allowed_share, too_close_to_tell=within_limit)
 
 
+def _counts_without(stats: WindowStats, burst: tuple[float, float]) -> tuple[float, float]:
+    """Return the (total, bad) requests outside a burst. Note that `burst` has the opposite order: (bad, total)."""
+    burst_bad, burst_total = burst
+    return stats.total - burst_total, stats.bad - burst_bad
+
+
 class PolledObjective(Objective):
-    """The objective of a probe that sends one request at a time."""
+    """The objective of a probe that sends one request at a time.
+
+    `stats` holds the regular checks. After a failure, the probe may add extra checks (see `check_schedule`). These make
+    the share of errors more precise, but they overrepresent the time after failures, and leave out outages. Each use of
+    them therefore guards against the bias that would favor its conclusion.
+    """
 
     def __init__(self, probe: ResolvedProbe, allowed_share: float) -> None:
         # A measurement covers up to two of the probe's intervals, plus the time for which its request may hang.
@@ -419,6 +439,11 @@ class PolledObjective(Objective):
         )
         self._early_breach_measurements = probe.failure_threshold
         self._staleness_ms = int(2000 * probe.interval_seconds) + _DELIVERY_DELAY_MS
+        self._all_checks = WindowStats(allowed_share, self.stats.max_coverage_ms, self.tolerated_outage_ms)
+        """The counts and bursts of the regular and the extra checks together."""
+        self._last_check_was_regular_failure = False
+        self._failures_with_extra_checks = 0
+        """The number of failed regular checks that were followed by an extra check."""
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
         super().set_baseline(baseline)
@@ -429,6 +454,8 @@ class PolledObjective(Objective):
     def observe(self, measurement: Measurement, interval: tuple[int, int] = UNBOUNDED_INTERVAL) -> None:
         """Record the next measurement, and update the limits that depend on its response time."""
         super().observe(measurement, interval)
+        self._all_checks.add_counts(measurement)
+        self._last_check_was_regular_failure = bool(measurement.bad)
         duration_ms = measurement.end_ms - measurement.begin_ms
         self._longest_stall_ms = max(
             self._longest_stall_ms, duration_ms - self._baseline_latency_ms - _LATENCY_JITTER_MS
@@ -436,6 +463,44 @@ class PolledObjective(Objective):
         if not measurement.bad:
             # A service that responds slowly but correctly produces measurements less often.
             self._staleness_ms = max(self._staleness_ms, 2 * duration_ms + _DELIVERY_DELAY_MS)
+
+    def observe_partial(self, measurement: Measurement) -> None:
+        super().observe_partial(measurement)
+        self._all_checks.add_counts(measurement)
+
+    def observe_extra(self, measurement: Measurement) -> None:
+        self._all_checks.add_counts(measurement)
+        self.stats.last_failure = measurement.failure or self.stats.last_failure
+        if self._last_check_was_regular_failure:
+            self._failures_with_extra_checks += 1
+        self._last_check_was_regular_failure = False
+
+    def _are_errors_significant(self, *, has_ended: bool) -> bool:
+        """Return whether the errors of the regular checks, or else those of all checks, are significant."""
+        if super()._are_errors_significant(has_ended=has_ended):
+            return True
+        total, bad = _counts_without(self._all_checks, self._all_checks.widest_burst)
+        regular_total, _ = _counts_without(self.stats, self.stats.widest_burst)
+        # The share must be too high even if all the extra checks that were not made would have passed.
+        exceeds_share = bad > self.allowed_share * MAX_CHECKS_PER_INTERVAL * regular_total
+        return has_ended and exceeds_share and self._is_significant_share(total, bad)
+
+    def _may_exceed_share(self, *, burst_has_ended: bool) -> bool:
+        regular_checks_pass = self._meets_share(self.stats, burst_has_ended=burst_has_ended)
+        if regular_checks_pass and self.stats.total >= _CONCLUSIVE_MEASUREMENTS:
+            return False
+        if not self._meets_share(self._all_checks, burst_has_ended=burst_has_ended):
+            return True
+        # Extra checks can make up for regular failures only if they also examined the time after each of those.
+        return not regular_checks_pass and self._failures_with_extra_checks < self.stats.bad
+
+    def _too_many_errors(self) -> TooManyErrors:
+        """Describe the errors of all checks, unless only those of the regular checks exceed the objective."""
+        stats = self._all_checks
+        if stats.bad <= self.allowed_share * stats.total:
+            return super()._too_many_errors()
+        errors = WrongAnswers(self._probe_name, stats.total, stats.bad, self.stats.last_failure)
+        return TooManyErrors(errors, self.allowed_share)
 
 
 class TrafficObjective(Objective):

@@ -13,7 +13,9 @@ that time. At each moment, the service was therefore working, failing or unobser
 An *outage* is a sequence of consecutive measurements that were not served.
 
 A *burst* is a period whose length equals the longest outage that the objective tolerates. The *worst burst* is the one
-with the most bad requests, and the objective disregards it.
+with the most bad requests, and the objective disregards it. Errors that are scattered over the whole window also have a
+worst burst, but only by chance. A pass may therefore disregard only the *tolerated burst*: the worst burst if its
+errors are significantly concentrated, and otherwise the worst uninterrupted sequence of errors.
 
 The *healthy streak* is the latest sequence of measurements that is consistent with the objective. It may contain a few
 bad requests.
@@ -22,6 +24,7 @@ bad requests.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterable
 from math import sqrt
 from typing import Final, NamedTuple
 
@@ -32,6 +35,8 @@ from raftchaos.records.record import MAX_INT64
 
 _STREAK_P_VALUE: Final = 0.1
 """The significance level of the tests that decide whether a bad request ends the healthy streak."""
+_BURST_P_VALUE: Final = 0.01
+"""The significance level of the test that the errors of a burst are too concentrated to be scattered ones."""
 _TIMING_TOLERANCE_MS: Final = 1_000
 """The time by which an outage may appear longer than it was."""
 _BURST_ALLOWANCE_SECONDS: Final = 2
@@ -167,6 +172,10 @@ class WindowStats:
         self._recent: deque[Measurement] = deque()
         self.worst_burst = (0.0, 0.0)
         """The numbers of (bad, total) requests that certainly belong to the worst burst."""
+        self._worst_burst_span = 0.0
+        """The number of requests from the first to the last bad one of the worst burst."""
+        self._worst_uninterrupted_burst = (0.0, 0.0)
+        """Like `worst_burst`, but only for the part of a burst in which the service did not work in between."""
         self.widest_burst = (0.0, 0.0)
         """Like `worst_burst`, but including the requests that may belong to the burst, given `resolution_ms`."""
 
@@ -388,6 +397,20 @@ class WindowStats:
 
     # ---- Counts and bursts
 
+    @property
+    def tolerated_burst(self) -> tuple[float, float]:
+        """The numbers of (bad, total) requests that a pass may disregard.
+
+        The test for concentrated errors is a scan statistic: the probability that so many of the window's errors fall
+        into one span by chance, multiplied by the number of such spans.
+        """
+        burst_bad, _ = self.worst_burst
+        if not self._worst_burst_span:
+            return self.worst_burst
+        span_share = self._worst_burst_span / self.total
+        is_concentrated = binomial_tail_bound(span_share, self.bad, burst_bad) / span_share < _BURST_P_VALUE
+        return self.worst_burst if is_concentrated else self._worst_uninterrupted_burst
+
     def add_counts(self, measurement: Measurement) -> None:
         """Add the requests of a measurement to the counts and bursts, without treating any time as covered."""
         self.total += measurement.total
@@ -430,14 +453,35 @@ class WindowStats:
             self._recent.popleft()
 
     def _update_bursts(self, latest: Measurement) -> None:
-        """Update `worst_burst` and `widest_burst` if the burst that ends with the latest measurement is worse."""
+        """Update the worst bursts if the burst that ends with the latest measurement is worse."""
         burst = [recent for recent in self._recent if recent.begin_ms > latest.begin_ms - self._burst_ms]
         bad = sum(measurement.bad for measurement in burst)
         total = sum(measurement.total for measurement in burst)
-        self.worst_burst = max(self.worst_burst, (bad, total))
+        if (bad, total) > self.worst_burst:
+            self.worst_burst = (bad, total)
+            bad_indexes = [index for index, measurement in enumerate(burst) if measurement.bad]
+            span = burst[bad_indexes[0] : bad_indexes[-1] + 1] if bad_indexes else []
+            self._worst_burst_span = sum(measurement.total for measurement in span)
+        self._worst_uninterrupted_burst = max(self._worst_uninterrupted_burst, _longest_error_sequence(burst))
         if latest.bad:
             # A burst may begin in the middle of a second, and then includes only parts of its first and last seconds.
             # Together, these two parts have no more requests than one whole second.
             first_second_capacity = max(recent.total for recent in self._recent) - self._recent[-1].bad
             first_second_bad = min(first_second_capacity, sum(recent.bad for recent in self._recent) - bad)
             self.widest_burst = max(self.widest_burst, (bad + first_second_bad, total + first_second_bad))
+
+
+def _longest_error_sequence(measurements: Iterable[Measurement]) -> tuple[float, float]:
+    """Return the (bad, total) requests of the worst outage, including the partly served seconds at both its ends."""
+    worst = (0.0, 0.0)
+    bad = 0.0
+    total = 0.0
+    for measurement in measurements:
+        if measurement.bad:
+            bad += measurement.bad
+            total += measurement.total
+            worst = max(worst, (bad, total))
+        if measurement.total and measurement.is_served:
+            bad = measurement.bad
+            total = measurement.total if measurement.bad else 0.0
+    return worst

@@ -269,6 +269,15 @@ def _confounder(reason: steady_state.Confounder) -> str:
     match reason:
         case steady_state.NodeAbsent(node, run_reason, after_ms):
             return _NODE_ABSENCE_TEMPLATES.get(run_reason, "{} was absent").format(node) + _after_fault_began(after_ms)
+        case steady_state.MachineOverloaded(node, slowdown, loop_lag_ms):
+            signs = f"programs took about {slowdown:g} times as long as usual, and timers were {loop_lag_ms} ms late"
+            return f"the cause may be that the machine of {node} was overloaded ({signs}); try again when it is idle"
+        case steady_state.SlowBeforeFaults(probe, total, slow):
+            counts = f"{_grouped(slow)} of {_grouped(total)} requests of {_quoted(probe)}"
+            return f"{counts} were already too slow before the first fault"
+        case steady_state.FailingBeforeFaults(probe, total, failed):
+            counts = f"{_grouped(failed)} of {_grouped(total)} requests of {_quoted(probe)}"
+            return f"{counts} had already failed before the first fault"
         case steady_state.NodeUnhealthy(node, problem, after_ms):
             return f"{node} was not healthy ({problem}){_after_fault_began(after_ms)}"
         case steady_state.KubeletProbesHit(not_ready_ms, restarts):

@@ -93,7 +93,41 @@ class OtherTasksActive(BaseReason, frozen=True):
     """The experiments. Those of other Kubernetes namespaces are counted, but not named."""
 
 
-Confounder = NodeAbsent | NodeUnhealthy | KubeletProbesHit | OtherTasksActive
+class MachineOverloaded(BaseReason, frozen=True):
+    """The machine of a node was so busy that this may explain slow responses. The faults did not cause that load."""
+
+    node: str
+    slowdown: float
+    """The estimated factor by which programs took longer than on an idle machine."""
+    loop_lag_ms: int
+    """The average delay of the timers of raftchaos on that machine."""
+
+
+class SlowBeforeFaults(BaseReason, frozen=True):
+    """Too many requests were already slow before the first fault, and about as slow as afterwards."""
+
+    probe: str
+    total: int
+    slow: int
+
+
+class FailingBeforeFaults(BaseReason, frozen=True):
+    """A probe that need not pass before the first fault was already failing then."""
+
+    probe: str
+    total: int
+    failed: int
+
+
+Confounder = (
+    MachineOverloaded
+    | SlowBeforeFaults
+    | FailingBeforeFaults
+    | NodeAbsent
+    | NodeUnhealthy
+    | KubeletProbesHit
+    | OtherTasksActive
+)
 """Any event that makes it impossible to attribute a failure to the intended faults."""
 
 

@@ -91,8 +91,10 @@ class Probe(SpecModel):
         "{names} or {selector}.",
     ] = field(default="one", name="from")
     interval_seconds: Annotated[
-        float, Meta(ge=0.1, le=3600), "How often the probe runs, in seconds, 0.1 to 3600; default 1."
-    ] = 1.0
+        Annotated[float, Meta(ge=0.1, le=3600)] | None,
+        "How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and an `http` probe "
+        "that only reads runs up to five times a second while it sees scattered errors.",
+    ] = None
     timeout_seconds: Annotated[
         Annotated[float, Meta(gt=0, le=60)] | Literal["baseline"],
         ErrorMessage("a number above 0 and at most 60, or baseline"),

@@ -15,7 +15,7 @@ from raftchaos import limits
 from raftchaos.model.reasons.assertions import AssertionReason
 from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import Reach
-from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.reasons.steady_state import Confounder, SteadyStateReason
 from raftchaos.model.state.dependency_calls import StoredDependencyCalls
 from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record
@@ -62,7 +62,8 @@ class StoredAssertionResult(Record, frozen=True, omit_defaults=True):
     """A description of the assertion in the document's own terms."""
     kind: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
     """The kind of assertion, as a value of `AssertionKind`."""
-    reason: AssertionReason | Abridged
+    reason: AssertionReason | Confounder | Abridged
+    """The evidence, or the confounder that keeps a violation from being attributed to the faults."""
     held: bool | None = None
     """Whether the assertion held, or None if that is unknown."""
 

@@ -753,3 +753,9 @@ ProbeFailure = (
     | TooManyWrites
 )
 """Any failure. Functions that return a failure return None on success."""
+
+
+def is_slowness(failure: ProbeFailure | None) -> bool:
+    """Return whether the only known problem of a response is that it did not arrive in time."""
+    cause = failure.cause if isinstance(failure, SequenceFailed) else failure
+    return isinstance(cause, ResponseTimeout | SlowResponse)

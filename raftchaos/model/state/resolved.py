@@ -300,6 +300,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
 
     The evaluation requires at least 5, even if this value is lower.
     """
+    allows_extra_checks: bool = False
+    """Whether the probe may run more often than `interval_seconds` after it has seen a failure."""
     is_recovery_check: bool = False
     """Whether raftchaos added this probe to check that a load works again after the faults.
 

@@ -484,7 +484,15 @@ def _build_experiment(
                 nested_step = nested[step.orchestration].steps[index]
                 resolved_step = embed_nested_step(step.name, nested_step, tuple(spec.safety.disarm), when)
             steps.append(replace(resolved_step, retarget=spec.retarget == "replacements"))
-    steady_state = [*map(resolve_probe, spec.steady_state, probes), *spec.safety.implied_probes()]
+    # The assertions about a proxy count its requests, and `rate_limit` rejects those above a rate.
+    request_rate_matters = any(assertion.proxy for assertion in spec.assertions) or any(
+        fault.type == "rate_limit" for step in steps for fault in step.faults
+    )
+    steady_state = [
+        resolve_probe(probe, arguments, request_rate_matters=request_rate_matters)
+        for probe, arguments in zip(spec.steady_state, probes, strict=False)
+    ]
+    steady_state += spec.safety.implied_probes()
     # An exploration observes the recovery of its loads at the entry proxy, through which they pass.
     if spec.explore is None:
         steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))

@@ -37,6 +37,7 @@ from raftchaos.model.state.resolved import (
 )
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
+_DEFAULT_INTERVAL_SECONDS: Final = 1.0
 _HOOK_RETRY_SECONDS: Final = 5.0
 # The timeout of a probe until one is derived from its baseline. A language model may need this long for an answer.
 _BASELINE_TIMEOUT_SECONDS: Final = 30.0
@@ -79,8 +80,14 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
     return arguments if is_complete and len(context.problems.recorded) == initial_problem_count else None
 
 
-def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
-    """Return a probe in the form that the replicated log stores."""
+def resolve_probe(model: Probe, arguments: ProbeArguments, *, request_rate_matters: bool) -> ResolvedProbe:
+    """Return a probe in the form that the replicated log stores.
+
+    Args:
+        request_rate_matters: Whether more requests would change what the experiment does or measures.
+    """
+    parameters = arguments["parameters"]
+    only_reads = model.type == "http" and parameters["method"] in ("GET", "HEAD") and not parameters.get("sequence")
     return ResolvedProbe(
         name=model.name,
         type=model.type,
@@ -88,9 +95,10 @@ def resolve_probe(model: Probe, arguments: ProbeArguments) -> ResolvedProbe:
         expect=arguments["expect"],
         during=tuple(phase for phase in ProbePhase if phase in model.during),
         source_nodes=resolve_source_nodes(model.from_),
-        interval_seconds=model.interval_seconds,
         timeout_seconds=_BASELINE_TIMEOUT_SECONDS if model.timeout_seconds == "baseline" else model.timeout_seconds,
         derives_timeout=model.timeout_seconds == "baseline",
+        interval_seconds=model.interval_seconds or _DEFAULT_INTERVAL_SECONDS,
+        allows_extra_checks=only_reads and model.interval_seconds is None and not request_rate_matters,
         hiccup_seconds=model.hiccup_seconds,
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,

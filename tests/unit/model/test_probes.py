@@ -45,7 +45,11 @@ def problem_text(**probe: Any) -> str:
 def test_the_shortest_probe_has_all_defaults() -> None:
     (probe,) = resolve_probes({"name": "shop", "type": "http", "parameters": URL}).steady_state
     assert probe == ResolvedProbe(
-        "shop", "http", {**URL, "method": "GET", "verify": True, "keepAlive": False}, {"errorShareBelow": 0.05}
+        "shop",
+        "http",
+        {**URL, "method": "GET", "verify": True, "keepAlive": False},
+        {"errorShareBelow": 0.05},
+        allows_extra_checks=True,
     )
     assert probe.during == tuple(ProbePhase)
     assert probe.source_nodes is SourcePolicy.ONE
@@ -196,3 +200,21 @@ def test_a_secret_is_sent_only_to_a_verified_host(parameters: dict[str, Any], ex
 def test_a_secret_is_a_file_in_the_folder_of_its_host(name: object) -> None:
     text = problem_text(type="http", parameters={**URL, "headers": {"Authorization": {"valueFrom": name}}})
     assert "or {valueFrom: NAME}" in text
+
+
+@pytest.mark.parametrize(
+    ("fields", "assertions", "allowed"),
+    [
+        ({}, [], True),
+        ({"intervalSeconds": 1}, [], False),
+        ({"parameters": {**URL, "method": "POST"}}, [], False),
+        ({"parameters": {"url": "http://127.0.0.1:8080", "sequence": [{"path": "/a"}]}}, [], False),
+        ({}, [{"proxy": "db", "retryAmplificationBelow": 2}], False),
+    ],
+)
+def test_extra_checks_are_allowed_only_where_more_requests_change_nothing(
+    fields: dict[str, Any], assertions: list[dict[str, Any]], allowed: bool
+) -> None:
+    probe = {"name": "shop", "type": "http", "parameters": URL, **fields}
+    (resolved_probe,) = resolve_probes(probe, assertions=assertions).steady_state
+    assert resolved_probe.allows_extra_checks == allowed

@@ -98,6 +98,19 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         f"no write of 'orders' has been confirmed on n1: {FAILURE}",
     ),
     (steady_state.NodeAbsent("n2", "peerRestarted", 13_000), "the peer on n2 was restarted 13 s after the fault began"),
+    (
+        steady_state.MachineOverloaded("n1", 4.5, 30),
+        "the cause may be that the machine of n1 was overloaded (programs took about 4.5 times as long as usual, and "
+        "timers were 30 ms late); try again when it is idle",
+    ),
+    (
+        steady_state.SlowBeforeFaults("web", 20, 3),
+        "3 of 20 requests of 'web' were already too slow before the first fault",
+    ),
+    (
+        steady_state.FailingBeforeFaults("web", 20, 9),
+        "9 of 20 requests of 'web' had already failed before the first fault",
+    ),
     (steady_state.NodeUnhealthy("n1", "its event loop is late", None), "n1 was not healthy (its event loop is late)"),
     (
         steady_state.KubeletProbesHit(24_400, 2),

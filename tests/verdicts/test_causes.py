@@ -1,0 +1,104 @@
+"""Tests that a service fails only because of a fault, and that a busy machine is no excuse for anything else."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from raftchaos.model.reasons.base import BaseReason
+from raftchaos.model.reasons.steady_state import FailingBeforeFaults, MachineOverloaded, SlowBeforeFaults
+from tests.support.reasons import reasons_of_type
+from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED
+from tests.verdicts.play import simulate
+from tests.verdicts.services import DOWN, ERRORS, HANGS, SLOW, Service
+from tests.verdicts.situations import (
+    DURING,
+    LEADER_MOVES,
+    LOAD,
+    PROBING_NODE,
+    PROXY,
+    Disruption,
+    Overload,
+    Probe,
+    Situation,
+    Step,
+)
+
+HEAVY = Service(busy_ms=150)
+"""A service that misses a time limit of one second on a machine that is ten times slower."""
+BUSY_FROM_MID_STEP = Overload(slowdown=20, begins=6)
+ALWAYS_BUSY = Overload(slowdown=4)
+
+
+class WithRecoveryAssertion(Situation):
+    """A situation whose probe must recover within two seconds."""
+
+    def document(self) -> dict[str, Any]:
+        document = super().document()
+        document["spec"]["assertions"] = [{"probe": "probe 0", "recoversWithinSeconds": 2}]
+        return document
+
+
+OTHER_CAUSES: dict[str, tuple[Situation, type[BaseReason]]] = {
+    "checks time out": (Situation(HEAVY, overload=BUSY_FROM_MID_STEP), MachineOverloaded),
+    "a load's requests time out": (
+        Situation(HEAVY, probes=(Probe(LOAD),), overload=Overload(slowdown=80, begins=6)),
+        MachineOverloaded,
+    ),
+    "traffic is too slow": (
+        Situation(HEAVY, probes=(Probe(PROXY, below=500),), overload=Overload(slowdown=8, begins=6)),
+        MachineOverloaded,
+    ),
+    "the overload begins after the fault": (Situation(HEAVY, overload=Overload(20, begins=33)), MachineOverloaded),
+    "an assertion is violated": (WithRecoveryAssertion(HEAVY, overload=Overload(20, begins=33)), MachineOverloaded),
+    "an earlier overload leaves no margin": (
+        Situation(replace(HEAVY, under=SLOW, slow_ms=800), overload=ALWAYS_BUSY),
+        MachineOverloaded,
+    ),
+    "a new leader knows the load": (
+        Situation(HEAVY, overload=BUSY_FROM_MID_STEP, disruption=Disruption(LEADER_MOVES, PROBING_NODE, DURING, 8)),
+        MachineOverloaded,
+    ),
+    "the service was down before": (
+        Situation(Service(before=DOWN), probes=(Probe(during=("chaos",)),), steps=(Step(delay=10),)),
+        FailingBeforeFaults,
+    ),
+    "the service was slow before, on a machine without a node": (
+        Situation(
+            Service(before=SLOW, gone=3, back=30, slow_ms=400),
+            probes=(Probe(below=300, hiccup=1),),
+            steps=(Step(delay=45),),
+            overload=Overload(is_visible=False),
+        ),
+        SlowBeforeFaults,
+    ),
+}
+FAULTS_TO_BLAME = {
+    "wrong responses": Situation(replace(HEAVY, under=ERRORS, share=0.9), overload=ALWAYS_BUSY),
+    "a delay out of all proportion": Situation(Service(under=HANGS, busy_ms=5), overload=Overload(slowdown=10)),
+    "an injected latency above the limit": Situation(
+        replace(HEAVY, under=SLOW), steps=(Step(("latency",), ms=3000),), overload=ALWAYS_BUSY
+    ),
+    "a service that overloads its own machine": Situation(replace(HEAVY, spins=20)),
+    "a slow service on an idle machine": Situation(Service(under=SLOW, slow_ms=800, busy_ms=600)),
+}
+
+
+@pytest.mark.parametrize("name", OTHER_CAUSES)
+def test_a_breach_with_another_cause_is_inconclusive(name: str) -> None:
+    situation, cause = OTHER_CAUSES[name]
+    truth = simulate(situation)
+    assert truth.verdict == INCONCLUSIVE, truth.reason
+    assert reasons_of_type(truth.explanation, cause), truth.reason
+
+
+@pytest.mark.parametrize("name", FAULTS_TO_BLAME)
+def test_an_overload_is_no_excuse_for_what_the_fault_did(name: str) -> None:
+    truth = simulate(FAULTS_TO_BLAME[name])
+    assert truth.verdict == FAILED, truth.reason
+
+
+def test_a_resilient_service_passes_on_a_busy_machine() -> None:
+    assert simulate(Situation(HEAVY, overload=ALWAYS_BUSY)).verdict == PASSED
