@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test test-system verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test test-system applications applications-ci verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -18,6 +18,7 @@ help:
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
 	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (under half an hour)"
+	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
 	@echo "make test-pods    test faults in the pods of a real Kubernetes cluster (seven minutes; needs an otherwise idle machine)"
@@ -60,9 +61,17 @@ test-system: $(READY)
 	  --ignore tests/system/kubernetes/pods --ignore tests/system/debian tests/system
 
 # Each service is tested twice, with its own peer. Use JOBS=4 on a busy machine, and WORDS=redis to select by name.
-JOBS ?= 10
 verdicts: $(READY)
-	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(JOBS) $(WORDS)
+	$(BIN)/python -m tests.system.verdicts --times 2 --jobs $(or $(JOBS),10) $(WORDS)
+
+# docs/applications.md describes this suite. The first run installs the applications into build/applications/cache.
+applications: $(READY)
+	$(BIN)/python -m tests.applications $(if $(JOBS),--jobs $(JOBS)) $(if $(BUSY),--busy $(BUSY)) $(WORDS)
+
+# Two applications that install quickly, with experiments that have all three verdicts. It takes under three minutes.
+applications-ci: $(READY)
+	$(BIN)/python -m tests.applications gitea/postgresql-down-issue-probe gitea/redis-hangs-issue-probe \
+	  wagtail/postgresql-slow-home-probe wagtail/redis-down-editor-load
 
 # The shop with known weak spots is searched twenty times, and the two other shops once. Every search loses its leader.
 weak-spots: $(READY)

@@ -1,0 +1,79 @@
+"""The description of an application, and the Application document that raftchaos gets."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tests.applications.client import Client, Page
+from tests.applications.experiments import Check, Experiment, Json, Ledger, document, sequence_name
+from tests.applications.processes import ProcessGroup
+
+USER = "alice"
+PASSWORD = "only-for-this-test-1"
+PASSWORD_SECRET = {"valueFrom": "password"}
+"""How documents refer to `PASSWORD`."""
+BASIC_AUTHORIZATION = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
+SECRETS_FOLDER = "secrets"
+
+
+@dataclass(frozen=True)
+class Deployment:
+    """The processes, files and ports of a running application."""
+
+    processes: ProcessGroup
+    installation: Path
+    """The folder that `Application.install` returned."""
+    port: int
+    proxy_ports: Mapping[str, int]
+    """For each dependency, the port of its proxy. The application must connect to these ports."""
+
+    @property
+    def base_url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    def add_secret(self, name: str, value: str) -> None:
+        """Store a secret on the peer, so that documents can refer to it with `valueFrom`."""
+        file = self.processes.folder / SECRETS_FOLDER / f"127.0.0.1:{self.port}" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.touch(0o600)
+        file.write_text(value)
+
+
+@dataclass(frozen=True)
+class Application:
+    """A third-party application with its pages and experiments."""
+
+    name: str
+    dependencies: Sequence[str]
+    install: Callable[[], Path]
+    start: Callable[[Deployment], None]
+    """Configures the application, and starts its server."""
+    prepare: Callable[[Client], None]
+    """Logs the independent client in, and creates the data that the pages show."""
+    pages: Mapping[str, Page]
+    experiments: Sequence[Experiment]
+    session: Json = field(default_factory=dict)
+    """The `login` and `headers` with which raftchaos logs in. The independent client does not use them."""
+    ledger: Ledger | None = None
+
+
+def application_document(application: Application, base_url: str) -> Json:
+    """Return the Application document. It has the requests of the pages, but not their right responses."""
+    requests = {name: _request(page) for name, page in application.pages.items()}
+    for experiment in application.experiments:
+        if experiment.check is Check.SEQUENCE:
+            requests[sequence_name(experiment)] = {"sequence": [requests[page] for page in experiment.pages]}
+    if ledger := application.ledger:
+        requests["record"] = {"path": ledger.write_path, "method": ledger.method, "body": ledger.body}
+    named_requests = [{"name": name, **request} for name, request in requests.items()]
+    spec = {"baseUrl": base_url, **application.session, "requests": named_requests}
+    return document("Application", application.name, spec)
+
+
+def _request(page: Page) -> Json:
+    if page.body is None:
+        return {"path": page.path, "method": page.method}
+    return {"path": page.path, "method": page.method, "body": page.body}

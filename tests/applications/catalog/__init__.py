@@ -1,0 +1,5 @@
+"""The applications of the suite. Each module defines one `APPLICATION`."""
+
+from tests.applications.catalog import gitea, mlflow, parse_server, synapse, verdaccio, wagtail
+
+APPLICATIONS = tuple(module.APPLICATION for module in (gitea, mlflow, parse_server, synapse, verdaccio, wagtail))

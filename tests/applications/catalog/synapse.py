@@ -1,0 +1,95 @@
+"""Synapse, a Matrix chat server in Python and Rust. It answers many requests from caches, and logs in for a token."""
+
+from __future__ import annotations
+
+import functools
+import json
+
+from tests.applications import faults
+from tests.applications.application import PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
+from tests.applications.client import Client, Page
+from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL
+from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
+from tests.applications.installation import install_from_pypi
+
+_API = "/_matrix/client/v3"
+_ACCOUNT_DATA = f"{_API}/user/@{USER}:localhost/account_data"
+_NO_RATE_LIMIT = {"per_second": 1000, "burst_count": 1000}
+
+
+def _start(deployment: Deployment) -> None:
+    listener = {
+        "port": deployment.port,
+        "bind_addresses": ["127.0.0.1"],
+        "type": "http",
+        "resources": [{"names": ["client"]}],
+    }
+    connection = {
+        "host": "127.0.0.1",
+        "port": deployment.proxy_ports[POSTGRESQL],
+        "dbname": DATABASE_NAME,
+        "user": DATABASE_USER,
+    }
+    configuration = {
+        "server_name": "localhost",
+        "report_stats": False,
+        "signing_key_path": "signing.key",
+        "macaroon_secret_key": PASSWORD,
+        "trusted_key_servers": [],
+        "listeners": [listener],
+        "database": {"name": "psycopg2", "args": connection},
+        "enable_registration": True,
+        "enable_registration_without_verification": True,
+        "rc_login": {"address": _NO_RATE_LIMIT, "account": _NO_RATE_LIMIT},
+    }
+    (deployment.processes.folder / "homeserver.yaml").write_text(json.dumps(configuration))
+    synapse = [deployment.installation / "synapse_homeserver", "--config-path", "homeserver.yaml"]
+    deployment.processes.run([*synapse, "--generate-keys"])
+    deployment.processes.start("synapse", synapse)
+
+
+def _prepare(client: Client) -> None:
+    account = {"username": USER, "password": PASSWORD, "device_id": "INDEPENDENT", "auth": {"type": "m.login.dummy"}}
+    registration = client.send("POST", f"{_API}/register", account)
+    client.headers["Authorization"] = f"Bearer {registration.json()['access_token']}"
+
+
+APPLICATION = Application(
+    name="synapse",
+    dependencies=(POSTGRESQL,),
+    install=functools.partial(install_from_pypi, "synapse"),
+    start=_start,
+    prepare=_prepare,
+    session={
+        "headers": {"Authorization": "Bearer ${token}"},
+        "login": [
+            {
+                "path": f"{_API}/login",
+                "method": "POST",
+                "body": {"type": "m.login.password", "user": USER, "password": PASSWORD_SECRET},
+                "capture": {"token": {"jsonPath": "$.access_token"}},
+            }
+        ],
+    },
+    pages={
+        "devices": Page(f"{_API}/devices", "INDEPENDENT"),
+        "whoami": Page(f"{_API}/account/whoami", f"@{USER}:localhost"),
+        "save": Page(f"{_ACCOUNT_DATA}/com.example.theme", "{}", "PUT", {"theme": "dark"}),
+    },
+    ledger=Ledger(
+        method="PUT",
+        write_path=f"{_ACCOUNT_DATA}/{LEDGER_RECORD}",
+        body={"text": LEDGER_RECORD},
+        read_path=f"{_ACCOUNT_DATA}/{LEDGER_RECORD}",
+        rows_query="SELECT account_data_type FROM account_data",
+    ),
+    experiments=[
+        *experiments(POSTGRESQL, [faults.SLOW, faults.DOWN, faults.HANGS, faults.FLAPPING], "devices"),
+        *experiments(POSTGRESQL, [faults.SLOW, faults.VERY_SLOW], "devices", check=Check.LOAD),
+        *experiments(POSTGRESQL, [faults.POSTGRESQL_READ_ONLY], "devices", "save", check=Check.SEQUENCE),
+        *experiments(POSTGRESQL, [faults.DOWN], "save", check=Check.RECOVERY),
+        *experiments(POSTGRESQL, [faults.HANGS], "save", check=Check.LEDGER),
+        # This page comes from a cache, while background jobs keep using the database.
+        *experiments(POSTGRESQL, [faults.SLOWER], "whoami"),
+    ],
+)

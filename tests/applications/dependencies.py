@@ -1,0 +1,92 @@
+"""The servers that the applications depend on. Each application gets its own."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+from collections.abc import Callable
+
+from tests.applications.client import Client
+from tests.applications.installation import find_program, install_from_conda_forge
+from tests.applications.processes import ProcessGroup, free_port, is_listening
+
+POSTGRESQL = "postgresql"
+REDIS = "redis"
+S3 = "s3"
+
+DATABASE_USER = "application"
+DATABASE_NAME = "postgres"
+BUCKET = "application"
+S3_ACCESS_KEY = "application"
+S3_SECRET_KEY = "only-for-this-test"
+S3_ENVIRONMENT = {
+    "AWS_ACCESS_KEY_ID": S3_ACCESS_KEY,
+    "AWS_SECRET_ACCESS_KEY": S3_SECRET_KEY,
+    "AWS_DEFAULT_REGION": "us-east-1",
+}
+SEAWEEDFS_VERSION = "4.18"
+
+
+def database_url(port: int) -> str:
+    """Return the URL of the application's database."""
+    return f"postgresql://{DATABASE_USER}@127.0.0.1:{port}/{DATABASE_NAME}?sslmode=disable"
+
+
+def query(processes: ProcessGroup, port: int, statement: str) -> list[str]:
+    """Run an SQL statement with psql, and return one line for each row."""
+    options = ["--no-psqlrc", "--no-align", "--tuples-only", "--command", statement]
+    return processes.run([find_program("psql"), *options, database_url(port)]).splitlines()
+
+
+def _start_postgresql(processes: ProcessGroup) -> int:
+    port = free_port()
+    programs = find_program("initdb").resolve().parent
+    data_folder = processes.folder / POSTGRESQL
+    data_folder.mkdir()
+    switch_user = []
+    if os.getuid() == 0:  # PostgreSQL refuses to run as root.
+        switch_user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"]
+        shutil.chown(data_folder, "postgres", "postgres")
+    options = [f"--username={DATABASE_USER}", "--auth=trust", "--no-sync", "--encoding=UTF8", "--locale=C"]
+    processes.run([*switch_user, programs / "initdb", "-D", data_folder, *options])
+    settings = [f"--port={port}", "--listen_addresses=127.0.0.1", "--unix_socket_directories=", "--fsync=off"]
+    processes.start(POSTGRESQL, [*switch_user, programs / "postgres", "-D", data_folder, *settings])
+    status_file = data_folder / "postmaster.pid"
+    processes.wait_until(lambda: is_listening(port) and "ready" in status_file.read_text(), "PostgreSQL is ready")
+    return port
+
+
+def _start_redis(processes: ProcessGroup) -> int:
+    port = free_port()
+    processes.start(REDIS, [find_program("redis-server"), "--port", str(port), "--bind", "127.0.0.1", "--save", ""])
+    processes.wait_until(lambda: is_listening(port), "Redis listens")
+    return port
+
+
+def _start_seaweedfs(processes: ProcessGroup) -> int:
+    weed = install_from_conda_forge("seaweedfs", SEAWEEDFS_VERSION) / "weed"
+    data_folder = processes.folder / S3
+    data_folder.mkdir()
+    credentials = {"accessKey": S3_ACCESS_KEY, "secretKey": S3_SECRET_KEY}
+    identity = {"name": S3_ACCESS_KEY, "credentials": [credentials], "actions": ["Admin", "Read", "Write", "List"]}
+    (processes.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    ports = {server: free_port() for server in ("master", "volume", "filer", "s3")}
+    options = [f"-{server}.port={port}" for server, port in ports.items()]
+    options += [f"-{server}.port.grpc={free_port()}" for server in ports]
+    options += ["-ip=127.0.0.1", f"-dir={data_folder}", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
+    options += ["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-master.peers=none"]
+    options += ["-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.preStopSeconds=0"]
+    processes.start(S3, [weed, "server", *options])
+    processes.wait_until(lambda: is_listening(ports["s3"]), "SeaweedFS listens")
+    # A bucket is a folder of the filer, which needs no signed request.
+    Client(ports["filer"]).send("POST", f"/buckets/{BUCKET}/")
+    return ports["s3"]
+
+
+STARTERS: dict[str, Callable[[ProcessGroup], int]] = {
+    POSTGRESQL: _start_postgresql,
+    REDIS: _start_redis,
+    S3: _start_seaweedfs,
+}
+"""For each dependency, the function that starts its server and returns its port."""

@@ -1,0 +1,98 @@
+"""Install pinned packages from conda-forge, PyPI and npm into a cache, and find the programs that the system provides.
+
+Each installation has its own folder, whose name contains a hash of its pins. Changing a pin therefore installs anew.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+import shutil
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.applications.processes import ProcessGroup, SuiteError
+
+PINS = Path(__file__).with_name("pins")
+_DEFAULT_CACHE = Path(__file__).parents[2] / "build" / "applications" / "cache"
+_INSTALL_TIMEOUT_SECONDS = 900.0
+
+_INSTALL_COMMANDS = {
+    "git": "apt-get install git",
+    "initdb": "apt-get install postgresql",
+    "micromamba": "conda install --channel conda-forge micromamba (or see https://mamba.readthedocs.io)",
+    "node": "micromamba install --channel conda-forge nodejs=20",
+    "npm": "micromamba install --channel conda-forge nodejs=20",
+    "psql": "apt-get install postgresql-client",
+    "redis-server": "apt-get install redis-server",
+}
+
+
+def find_program(name: str) -> Path:
+    """Return the path of a program of the system, or raise a `SuiteError` that says how to install it."""
+    # Debian does not put PostgreSQL's server programs on the PATH.
+    postgresql_folders = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
+    search_path = os.pathsep.join([os.environ["PATH"], *map(str, postgresql_folders)])
+    program = shutil.which(name, path=search_path)
+    if program is None:
+        raise SuiteError(f"{name} is missing. Install it with: {_INSTALL_COMMANDS[name]}")
+    return Path(program)
+
+
+def install_from_conda_forge(name: str, version: str) -> Path:
+    """Install a self-contained program without its dependencies, and return the folder that contains it."""
+
+    def install(processes: ProcessGroup) -> None:
+        options = ["--yes", "--quiet", "--no-deps", "--override-channels", "--channel", "conda-forge"]
+        prefix = processes.folder / "prefix"
+        command = [find_program("micromamba"), "create", *options, "--prefix", prefix, f"{name}=={version}"]
+        processes.run(command, timeout=_INSTALL_TIMEOUT_SECONDS)
+
+    return _install_once(name, version, install) / "prefix" / "bin"
+
+
+def install_from_pypi(name: str) -> Path:
+    """Install the packages of `pins/NAME.txt` into a virtual environment, and return its `bin` folder."""
+    requirements = PINS / f"{name}.txt"
+
+    def install(processes: ProcessGroup) -> None:
+        processes.run([sys.executable, "-m", "venv", "--without-pip", "venv"])
+        pip = [sys.executable, "-m", "pip", "--python", "venv/bin/python"]
+        # Most modules are never imported, so compiling all of them would take longer than it saves.
+        options = ["--quiet", "--no-deps", "--no-compile", "--requirement", requirements]
+        processes.run([*pip, "install", *options], timeout=_INSTALL_TIMEOUT_SECONDS)
+
+    python_version = f"{sys.version_info.major}.{sys.version_info.minor}"
+    return _install_once(name, python_version + requirements.read_text(), install) / "venv" / "bin"
+
+
+def install_from_npm(name: str) -> Path:
+    """Install the packages of `pins/NAME/package-lock.json`, and return their `node_modules` folder."""
+
+    def install(processes: ProcessGroup) -> None:
+        shutil.copytree(PINS / name, processes.folder, dirs_exist_ok=True)
+        options = ["--ignore-scripts", "--omit=optional", "--no-audit", "--no-fund"]
+        processes.run([find_program("npm"), "ci", *options], timeout=_INSTALL_TIMEOUT_SECONDS)
+
+    return _install_once(name, (PINS / name / "package-lock.json").read_text(), install) / "node_modules"
+
+
+def _install_once(name: str, pins: str, install: Callable[[ProcessGroup], None]) -> Path:
+    """Return the folder of an installation, after calling `install` in it unless an earlier call has succeeded."""
+    cache = Path(os.environ.get("RAFTCHAOS_APPLICATIONS_CACHE", _DEFAULT_CACHE)).resolve()
+    cache.mkdir(parents=True, exist_ok=True)
+    folder = cache / f"{name}-{hashlib.sha256(pins.encode()).hexdigest()[:8]}"
+    completion_marker = folder / "installed"
+    with (cache / f"{name}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not completion_marker.exists():
+            print(f"Installing {name} into {folder}", flush=True)
+            if folder.exists():
+                shutil.rmtree(folder)
+            folder.mkdir()
+            with ProcessGroup(folder) as processes:
+                install(processes)
+            completion_marker.touch()
+    return folder

@@ -1,0 +1,126 @@
+"""Tests the parts of `make applications` that need no application: the truth, the targets and the documents."""
+
+from __future__ import annotations
+
+import ast
+import json
+import sys
+from pathlib import Path
+
+import pytest
+
+from raftchaos.cli.files import experiments_of, read_documents
+from tests.applications import client
+from tests.applications.application import Application, application_document
+from tests.applications.catalog import APPLICATIONS
+from tests.applications.client import INTERVAL_SECONDS, Observation
+from tests.applications.experiments import experiment_document
+from tests.applications.runner import Result
+from tests.applications.summary import summarize
+from tests.applications.truth import FaultPeriod, Grade, Usage, Verdict, acceptable_verdicts, grade, page_evidence
+
+PASSED = Verdict.PASSED
+FAILED = Verdict.FAILED
+INCONCLUSIVE = Verdict.INCONCLUSIVE
+FAULT = FaultPeriod(start=10, end=20)
+WATCHED_SECONDS = 50
+
+
+def truth_of(
+    outage: tuple[float, float] = (0, 0),
+    *,
+    response_seconds: float | None = None,
+    usage: Usage = Usage.ALWAYS,
+    must_work_during_fault: bool = True,
+    duplicate_rows: int = 0,
+) -> frozenset[Verdict]:
+    """Return the truth for a page whose responses during `outage` are wrong, or take `response_seconds`."""
+    observations = []
+    for index in range(int(WATCHED_SECONDS / INTERVAL_SECONDS)):
+        sent_at = index * INTERVAL_SECONDS
+        if not outage[0] <= sent_at < outage[1]:
+            observations.append(Observation(sent_at, 0.01, None))
+        elif response_seconds is None:
+            observations.append(Observation(sent_at, 0.01, "status 302"))
+        else:
+            observations.append(Observation(sent_at, response_seconds, None))
+    return acceptable_verdicts(
+        [page_evidence(observations, FAULT, usage)],
+        must_work_during_fault=must_work_during_fault,
+        duplicate_rows=duplicate_rows,
+    )
+
+
+def result_of(verdict: Verdict, *truth: Verdict) -> Result:
+    return Result("shop", "down", verdict, "", truth, grade(verdict, frozenset(truth)), {}, {}, 0, 0)
+
+
+def test_a_page_that_keeps_working_has_passed_only_if_it_uses_the_dependency() -> None:
+    assert truth_of() == {PASSED}
+    assert truth_of(usage=Usage.NEVER) == {INCONCLUSIVE}
+    assert truth_of(usage=Usage.SOMETIMES) == {PASSED, INCONCLUSIVE}
+
+
+def test_wrong_or_late_responses_during_the_fault_have_failed() -> None:
+    assert truth_of((10, 20)) == {FAILED}
+    assert truth_of((10, 20), usage=Usage.NEVER) == {FAILED}
+    assert truth_of((10, 20), response_seconds=3) == {FAILED}
+
+
+def test_evidence_close_to_a_limit_is_borderline() -> None:
+    assert truth_of((10, 12)) == set(Verdict)
+    assert truth_of((10, 20), response_seconds=2.1) == set(Verdict)
+
+
+def test_an_application_that_was_unhealthy_before_the_fault_is_inconclusive() -> None:
+    assert truth_of((0, 20)) == {INCONCLUSIVE}
+
+
+def test_an_experiment_about_recovery_ignores_failures_during_the_fault() -> None:
+    assert truth_of((10, 25), must_work_during_fault=False) == {PASSED}
+    assert truth_of((10, 45), must_work_during_fault=False) == {FAILED}
+    assert truth_of((10, WATCHED_SECONDS), must_work_during_fault=False) == {FAILED}
+
+
+def test_a_duplicate_row_has_failed() -> None:
+    assert truth_of(duplicate_rows=1) == {FAILED}
+
+
+def test_a_borderline_truth_does_not_excuse_every_verdict() -> None:
+    assert result_of(PASSED, PASSED, INCONCLUSIVE).grade is Grade.BORDERLINE
+    assert result_of(FAILED, PASSED, INCONCLUSIVE).grade is Grade.FALSE_FAILED
+
+
+@pytest.mark.parametrize(
+    ("others", "meets_targets", "meets_targets_when_busy"),
+    [
+        ([], True, True),
+        ([result_of(PASSED, INCONCLUSIVE)], False, False),
+        ([result_of(FAILED, PASSED)], True, False),
+        ([result_of(FAILED, PASSED)] * 2, False, False),
+        ([result_of(INCONCLUSIVE, PASSED)] * 6, True, True),
+        ([result_of(INCONCLUSIVE, PASSED)] * 7, False, True),
+    ],
+)
+def test_the_targets(others: list[Result], meets_targets: bool, meets_targets_when_busy: bool) -> None:
+    summary = summarize([result_of(FAILED, FAILED)] * 60 + others)
+    assert summary.meets_targets(busy=False) is meets_targets
+    assert summary.meets_targets(busy=True) is meets_targets_when_busy
+
+
+def test_the_independent_client_imports_only_the_standard_library() -> None:
+    nodes = list(ast.walk(ast.parse(Path(client.__file__).read_text())))
+    modules = [alias.name for node in nodes if isinstance(node, ast.Import) for alias in node.names]
+    modules += [node.module or "" for node in nodes if isinstance(node, ast.ImportFrom)]
+    assert {module.partition(".")[0] for module in modules} <= sys.stdlib_module_names
+
+
+@pytest.mark.parametrize("application", APPLICATIONS, ids=lambda application: application.name)
+def test_every_experiment_is_valid(application: Application, tmp_path: Path) -> None:
+    base_url = "http://127.0.0.1:3000"
+    (tmp_path / "application.yaml").write_text(json.dumps(application_document(application, base_url)))
+    files = []
+    for experiment in application.experiments:
+        files.append(tmp_path / f"{experiment.name}.yaml")
+        files[-1].write_text(json.dumps(experiment_document(experiment, base_url, application.ledger)))
+    assert len(experiments_of(read_documents(tuple(files), ()))) == len(application.experiments)
