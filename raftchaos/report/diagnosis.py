@@ -40,6 +40,11 @@ _MIN_AMPLIFICATION: Final = 1.8
 """The factor by which a request's delay must exceed that of one call: two calls, less the error of measurement."""
 _MIN_CALL_DELAY_MS: Final = 5.0
 """A smaller increase in the latency of a call may be noise."""
+_MAX_DELAY_SPREAD: Final = 3.0
+"""If the 95th percentile exceeds the median by more than this factor, the median call is taken to be undelayed.
+
+That happens if a fault matches only some calls, or if a backlog of calls completes in the second in which it ends.
+"""
 _SEQUENCE_TOLERANCE: Final = 1.5
 """The factor by which a request's delay may differ from the sum of its calls' delays, and still be explained by it."""
 _MIN_BASELINE_CALLS: Final = 5
@@ -267,12 +272,14 @@ def _diagnose_wait(evidence: _Evidence, waited_ms: float, *, was_answered: bool)
 
 
 def _delay_per_call_ms(dependency: ReportedDependency) -> float | None:
-    """Return by how much the faults slowed a typical call, or None unless most calls were slower but succeeded."""
+    """Return by how much the faults slowed a call that they affected, or None unless calls were slower but succeeded."""
     before = dependency.periods.get("before", _NO_REQUESTS)
     under_faults = dependency.periods.get("faults", _NO_REQUESTS)
     if under_faults.p50 is None or _mostly_failed(under_faults) or dependency.unit is CallUnit.CONNECTIONS:
         return None
     delay_ms = under_faults.p50 - (before.p50 or 0.0)
+    if under_faults.p95 is not None and under_faults.p95 > _MAX_DELAY_SPREAD * under_faults.p50:
+        delay_ms = under_faults.p95 - (before.p95 or 0.0)
     return delay_ms if delay_ms >= _MIN_CALL_DELAY_MS else None
 
 

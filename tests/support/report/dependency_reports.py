@@ -45,6 +45,8 @@ class Queries(NamedTuple):
     requests: int = 450
     failed: int = 0
     latency_ms: float = 1.0
+    undelayed: int = 0
+    """The number of the queries that took a millisecond instead of `latency_ms`."""
 
 
 _HEALTHY_CHECK = Check()
@@ -109,6 +111,6 @@ def _sample(at_ms: int, check: Check) -> ProbeSample:
 
 def _latencies(queries: Queries) -> tuple[int, ...]:
     latencies = LogHistogram()
-    for _ in range(queries.requests - queries.failed):
-        latencies.add(queries.latency_ms)
+    for index in range(queries.requests - queries.failed):
+        latencies.add(1.0 if index < queries.undelayed else queries.latency_ms)
     return tuple(latencies.pack())

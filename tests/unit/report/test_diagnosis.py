@@ -104,6 +104,13 @@ def test_the_calls_per_request_are_blamed_only_if_they_explain_the_delay(
     assert diagnosis.calls_per_request == claimed
 
 
+def test_calls_that_escaped_the_fault_do_not_lower_the_delay_per_call() -> None:
+    mixed_queries = Queries(120, latency_ms=201.0, undelayed=63)
+    (diagnosis,) = diagnoses_of(database_report(TIMEOUT, queries_under_faults=mixed_queries))
+    assert isinstance(diagnosis, diagnoses.LatencyAmplified)
+    assert diagnosis.delay_per_call_ms == pytest.approx(200, rel=0.05)
+
+
 def test_waiting_for_one_slow_call_is_not_amplification() -> None:
     (diagnosis,) = diagnoses_of(database_report(NINE_SECONDS, queries_under_faults=Queries(10, latency_ms=9000.0)))
     assert isinstance(diagnosis, diagnoses.NoTimeout)
