@@ -272,7 +272,7 @@ def _diagnose_wait(evidence: _Evidence, waited_ms: float, *, was_answered: bool)
 
 
 def _delay_per_call_ms(dependency: ReportedDependency) -> float | None:
-    """Return by how much the faults slowed a call that they affected, or None unless calls were slower but succeeded."""
+    """Return by how much the faults slowed an affected call, or None unless calls were slower but succeeded."""
     before = dependency.periods.get("before", _NO_REQUESTS)
     under_faults = dependency.periods.get("faults", _NO_REQUESTS)
     if under_faults.p50 is None or _mostly_failed(under_faults) or dependency.unit is CallUnit.CONNECTIONS:
