@@ -16,6 +16,7 @@ from raftchaos.cli.files import open_input
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.errors import UsageError
 from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput, Trial
+from raftchaos.onboarding.credentials import suspicious_parameters
 from raftchaos.onboarding.curl import parse_curl
 from raftchaos.onboarding.har import MAX_RECORDING_BYTES, parse_har
 from raftchaos.onboarding.login import FormCredentials
@@ -136,6 +137,11 @@ def draft_notes(draft: ApplicationDraft) -> list[str]:
         f"{_label(trial)} may change data, and every experiment sends it about once a second"
         for trial in draft.trials
         if not trial.request.is_safe
+    ]
+    steps = [*draft.document["spec"].get("login", ()), *(step for trial in draft.trials for step in trial.steps)]
+    notes += [
+        f"the parameter {name} in a path of the application may be a credential: check it before you share the file"
+        for name in sorted({name for step in steps for name in suspicious_parameters(step["path"])})
     ]
     return notes
 

@@ -6,7 +6,7 @@ import re
 import time
 from collections.abc import Mapping
 from typing import Final, NamedTuple
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import urlsplit
 
 import aiohttp
 from yarl import URL
@@ -15,7 +15,8 @@ from raftchaos import limits
 from raftchaos.errors import Unreachable
 from raftchaos.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
-from raftchaos.onboarding.recorded import RecordedRequest, origin_of
+from raftchaos.onboarding.recorded import RecordedRequest, origin_of, resolve_link
+from raftchaos.probes.cookies import decode_cookie_value
 
 _TIMEOUT_SECONDS: Final = 15.0
 """The time allowed for a response. A development server may first have to compile the page."""
@@ -40,7 +41,7 @@ class Page(NamedTuple):
     def redirect_url(self) -> str | None:
         """The absolute URL to which the response redirects, or None."""
         if 300 <= self.status < 400 and "Location" in self.headers:
-            return urljoin(self.url, self.headers["Location"])
+            return resolve_link(self.url, self.headers["Location"])
         return None
 
     @property
@@ -88,8 +89,8 @@ class Browser:
 
     @property
     def cookies(self) -> dict[str, str]:
-        """The cookies that the application has set, by name."""
-        return {cookie.key: cookie.value for cookie in self._cookie_jar}
+        """The decoded values of the cookies that the application has set, by name."""
+        return {cookie.key: decode_cookie_value(cookie.value) for cookie in self._cookie_jar}
 
     async def aclose(self) -> None:
         """Close the connections."""

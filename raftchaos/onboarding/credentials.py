@@ -28,6 +28,10 @@ _CREDENTIAL_NAME: Final = re.compile(
 _TOKEN_PARAMETER: Final = re.compile(r"((access|api|auth|private)[-_]?)?token|api[-_]?key|jwt", re.IGNORECASE)
 """The names of query parameters that carry an access token."""
 _RANDOM_TEXT: Final = re.compile(r"(?!https?:|application/|text/)(?=.*[0-9])(?=.*[A-Za-z])[\w.:+=-][\w.:+/=-]{19,}")
+_EMBEDDED_PASSWORD: Final = re.compile(rf"""(?:{PASSWORD_NAME.pattern})\w{{0,20}}["']?\s*[:=]\s*["']""", re.IGNORECASE)
+"""The pattern for a password within a text, such as a GraphQL query or JSON in a form field."""
+_PATH_PARAMETER: Final = re.compile(r"[?&;]([^?&;=]+)=([^&;]+)")
+_SHORT_CREDENTIAL_NAME: Final = re.compile(r"sid|sig|code|.*sessid", re.IGNORECASE)
 _MAX_SECRET_NAME_LENGTH: Final = 50  # A number may be appended, and a secret's name has at most 63 characters.
 
 
@@ -77,6 +81,12 @@ def move_credentials_to_headers(request: RecordedRequest) -> RecordedRequest:
     return request._replace(url=url, headers={**request.headers, "Authorization": authorization})
 
 
+def suspicious_parameters(path: str) -> list[str]:
+    """Return the parameters in a path and its query that are named like credentials. They cannot be secrets."""
+    names = (name for name, _ in _PATH_PARAMETER.findall(path))
+    return [name for name in names if _CREDENTIAL_NAME.search(name) or _SHORT_CREDENTIAL_NAME.fullmatch(name)]
+
+
 class Secrets:
     """The credentials that were taken out of an application's requests."""
 
@@ -101,13 +111,17 @@ class Secrets:
 
     def protect_data(self, data: Any, field_name: str = "") -> Any:
         """Return form fields or JSON data with references in place of the values that are named like credentials."""
+        is_password = PASSWORD_NAME.search(field_name) is not None
+        if isinstance(data, dict) and SECRET_KEY in data:
+            return data
         if isinstance(data, dict):
-            return data if SECRET_KEY in data else {key: self.protect_data(child, key) for key, child in data.items()}
+            # Every part of a password is secret, such as the digest in {"password": {"digest": ...}}.
+            return {key: self.protect_data(child, field_name if is_password else key) for key, child in data.items()}
         if isinstance(data, list):
             return [self.protect_data(child, field_name) for child in data]
         if not isinstance(data, str) or not data:
             return data
-        if PASSWORD_NAME.search(field_name):
+        if is_password or _EMBEDDED_PASSWORD.search(data):
             return self.add("password", data)
         if _CREDENTIAL_NAME.search(field_name) and not PLACEHOLDER.search(data):
             return self.add(field_name, data)

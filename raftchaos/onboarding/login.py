@@ -10,13 +10,13 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
-from urllib.parse import urlencode, urljoin, urlsplit
+from urllib.parse import urlencode, urlsplit
 
 from raftchaos.errors import Refused, UsageError
 from raftchaos.model.http_requests import parse_json_body
 from raftchaos.onboarding.browser import Browser, Page, Visit
 from raftchaos.onboarding.credentials import Secrets
-from raftchaos.onboarding.recorded import FORM_MEDIA_TYPE, Json, RecordedRequest, iter_strings, origin_of
+from raftchaos.onboarding.recorded import FORM_MEDIA_TYPE, Json, RecordedRequest, iter_strings, origin_of, resolve_link
 from raftchaos.onboarding.replay import CSRF_NAME, correlate
 
 TOKEN_PLACEHOLDER: Final = "${token}"
@@ -116,7 +116,7 @@ async def _fill_in_form(
     """Return the request that submits a login form, and the name of its password field."""
     page = (await browser.visit(RecordedRequest(credentials.page_url, headers=headers))).destination
     form = page.html.login_form
-    action = urljoin(page.url, form.action) if form else page.redirect_url or page.url
+    action = (resolve_link(page.url, form.action) if form else page.redirect_url) or page.url
     if origin_of(action) != origin_of(page.url):
         raise UsageError(
             f"the login is at {origin_of(action)}, but probes can log in only at the application's own address",

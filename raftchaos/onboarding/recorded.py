@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
-from urllib.parse import parse_qsl, urlsplit
+from urllib.parse import parse_qsl, urljoin, urlsplit
 
 from raftchaos.errors import UsageError
 from raftchaos.model.http_requests import parse_json_body
@@ -15,6 +15,8 @@ Json = dict[str, Any]
 PASSWORD_NAME: Final = re.compile(r"passw|pwd|(?<![a-z])pass(?![a-z])|client_?secret", re.IGNORECASE)
 """The pattern for the names of fields that hold a password."""
 FORM_MEDIA_TYPE: Final = "application/x-www-form-urlencoded"
+_FORM_FIELD: Final = re.compile(r"""[^\s=<>{}"']+=.*|[\w.-]*""", re.DOTALL)
+"""The pattern for the text between two ampersands of a URL-encoded form."""
 _SAFE_METHODS: Final = ("GET", "HEAD")
 """The methods that only read (RFC 9110, section 9.2.1). OPTIONS is omitted, because it does not reach dependencies."""
 _DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
@@ -53,8 +55,10 @@ class RecordedRequest(NamedTuple):
     @property
     def form(self) -> dict[str, str] | None:
         """The fields of the URL-encoded form in the body, or None if the body is something else."""
-        # curl labels any data as a form by default, so the label is not trusted for JSON.
-        if not self.body or self.json is not None or not self.header("Content-Type").startswith(FORM_MEDIA_TYPE):
+        if not self.body or not self.header("Content-Type").startswith(FORM_MEDIA_TYPE):
+            return None
+        # curl labels any data as a form by default, even JSON, XML or SQL.
+        if "=" not in self.body or not all(map(_FORM_FIELD.fullmatch, self.body.split("&"))):
             return None
         return dict(parse_qsl(self.body, keep_blank_values=True))
 
@@ -83,6 +87,14 @@ def origin_of(url: str) -> str:
     parts = urlsplit(url)
     authority = parts.netloc.rpartition("@")[2].lower()
     return f"{parts.scheme}://{authority.removesuffix(_DEFAULT_PORTS.get(parts.scheme, ''))}"
+
+
+def resolve_link(page_url: str, link: str) -> str | None:
+    """Return the absolute URL of a link on a page, or None if the link is malformed."""
+    try:
+        return urljoin(page_url, link)
+    except ValueError:
+        return None
 
 
 def path_of(url: str) -> str:

@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable
 from email.utils import mktime_tz, parsedate_tz
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 _MAX_COOKIES: Final = 50
 """The number of cookies for one host that RFC 6265 requires a client to keep. Further ones are ignored."""
@@ -35,12 +35,13 @@ class CookieStore:
         return store
 
     def values(self) -> list[str]:
-        """Return the values of all cookies."""
-        return list(self._values.values())
+        """Return the decoded values of all cookies, and the values as they are sent."""
+        return [*map(decode_cookie_value, self._values.values()), *self._values.values()]
 
     def get(self, name: str) -> str | None:
-        """Return the value of a cookie without its quotes, or None if there is no such cookie."""
-        return next((value.strip('"') for cookie, value in self._values.items() if cookie.name == name), None)
+        """Return the decoded value of a cookie, or None if there is no such cookie."""
+        values = (value for cookie, value in self._values.items() if cookie.name == name)
+        return next(map(decode_cookie_value, values), None)
 
     def header_for(self, url: str) -> str:
         """Return the value of the Cookie header for a request, which is empty if no cookie applies."""
@@ -75,6 +76,17 @@ class CookieStore:
             new_value = after._values.get(cookie, old_value)
             if new_value != old_value:
                 self._values[cookie] = new_value
+
+
+def decode_cookie_value(value: str) -> str:
+    """Return a cookie's value without quotes and percent-encoding, as a page's script sends it in a CSRF header."""
+    return unquote(value.strip('"'))
+
+
+def cookie_values(header: str) -> list[str]:
+    """Return the values in a Cookie header, both decoded and as they are sent."""
+    values = [pair.partition("=")[2].strip() for pair in header.split(";")]
+    return [*map(decode_cookie_value, values), *values]
 
 
 def _path_matches(request_path: str, cookie_path: str) -> bool:

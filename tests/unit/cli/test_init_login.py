@@ -132,6 +132,12 @@ def test_the_cookie_of_a_copied_request_becomes_a_secret(init: Init, application
     assert spec["headers"] == {"Accept": "text/html", "Cookie": {"valueFrom": "cookie"}}
 
 
+def test_a_possible_credential_in_a_path_is_pointed_out(init: Init, application: OrderService) -> None:
+    notes = init("--service", f"{application.url}/login?page=2&sid=0123").err
+    assert "parameter sid" in notes
+    assert "parameter page" not in notes
+
+
 def test_credentials_are_not_sent_to_another_machine_without_tls(init: Init) -> None:
     result = init("--service", "http://shop.invalid/", "--user", USER)
     assert (result.code, Path("chaos").exists()) == (2, False)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from raftchaos.errors import UsageError
+from raftchaos.onboarding.browser import Page
 from raftchaos.onboarding.credentials import Secrets, move_credentials_to_headers
 from raftchaos.onboarding.curl import parse_curl
 from raftchaos.onboarding.har import parse_har
 from raftchaos.onboarding.recorded import FORM_MEDIA_TYPE, RecordedRequest
+from raftchaos.onboarding.replay import describe_request
 from raftchaos.onboarding.selection import MAX_SELECTED_REQUESTS, select_requests
 
 URL = "http://shop:8080/cart"
@@ -89,3 +93,30 @@ def test_headers_that_may_be_credentials_become_secrets() -> None:
     protected = secrets.protect_headers(plain | credentials)
     assert protected == plain | {name: {"valueFrom": name.lower()} for name in credentials}
     assert sorted(secrets.values.values()) == sorted(credentials.values())
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        json.dumps({"query": 'mutation { login(name: "alice", password: "hunter2") { token } }'}),
+        json.dumps({"user": "alice", "password": {"digest": "hunter2"}}),
+        "data=%7B%22password%22%3A%22hunter2%22%7D",
+    ],
+)
+def test_a_password_inside_a_value_becomes_a_secret(body: str) -> None:
+    secrets = Secrets()
+    step = describe_request(RecordedRequest(URL, "POST", {"Content-Type": FORM_MEDIA_TYPE}, body), secrets)
+    assert "hunter2" not in json.dumps(step)
+    assert "hunter2" in secrets.values["password"]
+
+
+def test_data_that_curl_only_labels_as_a_form_stays_as_it_is() -> None:
+    (query,) = parse_curl(f"curl {URL} -d 'SELECT 1 WHERE a = 2'")
+    assert describe_request(query, Secrets())["body"] == "SELECT 1 WHERE a = 2"
+    (login,) = parse_curl(f"curl {URL} -d '<password>hunter2</password>'")
+    with pytest.raises(UsageError):
+        move_credentials_to_headers(login)
+
+
+def test_a_malformed_redirect_is_not_followed() -> None:
+    assert Page(URL, 302, {"Location": "http://[shop/"}, "", 1).redirect_url is None
