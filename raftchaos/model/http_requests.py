@@ -286,7 +286,9 @@ class RequestPlan(NamedTuple):
 
     def _validate_placeholders(self) -> Violation | None:
         """Check that each value is captured before it is used. Without any sequence, `${...}` is ordinary text."""
-        if not self.login and len(self.requests) == 1 and len(self.read_requests) <= 1:
+        # A path that is only a placeholder has no leading slash, so as text it would become a part of the host.
+        has_link = any(PLACEHOLDER.fullmatch(request.path) for request in self.requests)
+        if not self.login and len(self.requests) == 1 and len(self.read_requests) <= 1 and not has_link:
             return None
         for requests in (self.requests, self.read_requests):
             captured_names: set[str] = set()

@@ -15,7 +15,7 @@ from raftchaos.model.http_requests import RequestPlan, ResponseExpected, Sequenc
 from raftchaos.model.state.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.captures import CapturedValue, as_text, capture_value
-from raftchaos.probes.cookies import CookieStore
+from raftchaos.probes.cookies import CookieStore, cookie_values
 from raftchaos.probes.redaction import redact_failure, redact_location, redact_response
 from raftchaos.probes.request_rendering import RequestRenderer
 from raftchaos.probes.response import HttpResponse
@@ -158,4 +158,7 @@ class SequenceRun:
 
     def confidential_values(self) -> list[str]:
         """Return the secrets, cookies and captured values, none of which may leave this process."""
-        return [*self._secrets.values(), *self.state.cookies.values(), *map(as_text, self.state.values.values())]
+        secrets = self._secrets.values()
+        # A secret may be a whole Cookie header, of which a response repeats a single value.
+        cookies = [*self.state.cookies.values(), *(value for secret in secrets for value in cookie_values(secret))]
+        return [*secrets, *cookies, *map(as_text, self.state.values.values())]

@@ -69,6 +69,7 @@ def _decode_body(response: aiohttp.ClientResponse, body: bytes, is_complete: boo
         decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
         with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
             body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
-            is_complete = decompressor.eof
+            # A stream that the service itself cut short is the entire body, and must be checked as such.
+            is_complete = decompressor.eof or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
     text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
     return text.removeprefix("\ufeff"), is_complete

@@ -33,9 +33,8 @@ _WORD_SEGMENT: Final = re.compile(r"(?:[A-Za-z][a-z]{0,15}(?:[-_.][a-z]{1,16}){0
 """A path segment that a programmer has written, such as `sign_in`. Any other is taken for an identifier or a token."""
 _WORD_HOST: Final = re.compile(r"[a-z.-]+")
 _ID_PLACEHOLDER: Final = "{id}"
-_LETTER_ID: Final = re.compile(
-    r"(?!create|error|fail|expired|denied|forbidden|maintenance|unavailable|unauth)[a-z]{6,}"
-)
+_LETTER_ID: Final = re.compile(r"(?!create)[a-z]{6,}")
+_ERROR_PATH: Final = re.compile(r"/(?:error|fail|expired|denied|forbidden|maintenance|unavailable|unauth)[a-z]*$")
 _ERROR_PARAMETER: Final = re.compile(r"[?&](errors?)(?:$|&|=(?!$|&|0|false))")
 _LOGIN_PATH: Final = re.compile(
     r"(?:^|[/._-])(?:log[-_]?[io]n|sign[-_]?in|sso|authorize|authenticate)(?:$|[/._-])|/(?:auth|sessions?/new)/?$",
@@ -130,11 +129,12 @@ def is_usual_target(baseline: ResponseShape, target: str) -> bool:
     """Return whether a redirect target occurs in the baseline.
 
     A short random identifier sometimes has no digit, so `/orders/qhzkwe` matches `/orders/{id}`. `/orders/new` and
-    `/orders/failed` do not.
+    `/orders/failed` do not. A login page or an error page matches only itself, and not even a wildcard.
     """
+    if _LOGIN_PATH.search(target) or _ERROR_PATH.search(target):
+        return target in baseline.redirects
     parent, _, name = target.rpartition("/")
-    may_be_identifier = parent and _LETTER_ID.fullmatch(name) and not _LOGIN_PATH.search(target)
-    if may_be_identifier and f"{parent}/{_ID_PLACEHOLDER}" in baseline.redirects:
+    if parent and _LETTER_ID.fullmatch(name) and f"{parent}/{_ID_PLACEHOLDER}" in baseline.redirects:
         return True
     return matches_label(baseline.redirects, target)
 

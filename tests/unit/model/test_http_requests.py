@@ -35,6 +35,7 @@ MODELS = [(HttpParameters, {}), (LoadParameters, {"requestsPerSecond": 1})]
         {"method": "POST"},
         {"headers": {"Authorization": "${other}"}},
         {"sequence": [{"path": "/${other}"}]},
+        {"url": "http://localhost", "login": None, "sequence": [{"path": "${link}", "form": {"a": SECRET}}]},
         {"sequence": [{"path": "@other.example/"}]},
         {"sequence": [{"path": "http://other.example/"}]},
         {"sequence": [{"path": "/", "headers": {"Host": "other.example"}}]},

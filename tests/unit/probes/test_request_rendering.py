@@ -85,3 +85,10 @@ def test_cookies_follow_their_path_and_can_be_deleted() -> None:
 def test_a_redirect_target_loses_its_captured_values() -> None:
     redacted = redact_location(response(Location="/invite/otter/accept"), ["otter"])
     assert redacted.headers["Location"] == "/invite/***/accept"
+
+
+def test_a_captured_cookie_is_percent_decoded_but_sent_unchanged() -> None:
+    cookies = CookieStore()
+    cookies.receive("http://shop/", ["XSRF-TOKEN=a+b%3D"])
+    assert cookies.get("XSRF-TOKEN") == "a+b="
+    assert cookies.header_for("http://shop/") == "XSRF-TOKEN=a+b%3D"

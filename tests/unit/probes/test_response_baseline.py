@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 from collections.abc import Sequence
 from functools import reduce
 
 import pytest
+from aiohttp import ClientSession, web
+from aiohttp.test_utils import RawTestServer
 from multidict import CIMultiDict
 
 from raftchaos import limits
@@ -23,7 +26,7 @@ from raftchaos.model.state.probe_failures import (
 )
 from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
 from raftchaos.probes.base import ProbeUnavailableError
-from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.response import HttpResponse, read_response
 from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.response_shape import shape_of
 from raftchaos.records.record import MAX_INT64, pack, unpack
@@ -177,6 +180,29 @@ def test_only_a_form_may_redirect_before_the_fault(method: str, response: HttpRe
 
 def test_a_redirect_that_first_appears_under_a_fault_confirms_nothing() -> None:
     assert compare([], redirect("/orders")) == UnexpectedStatus(303, ("2xx",), "/orders")
+
+
+@pytest.mark.parametrize("target", ["/login", "/users/sign_in", "/error"])
+def test_a_wildcard_matches_no_login_page_or_error_page(target: str) -> None:
+    pastes = [redirect(f"/{word}") for word in ("ant", "bee", "cat", "dog")]
+    assert compare(pastes, redirect("/eel")) is None
+    assert compare(pastes, redirect(target)) == RedirectChanged(303, target, ("/*",))
+
+
+@pytest.mark.parametrize(("length", "failure"), [(0, IncompleteBody("empty")), (60, IncompleteBody("invalidJson"))])
+async def test_a_compressed_body_that_ends_early_is_a_failure(length: int, failure: IncompleteBody) -> None:
+    numbers = list(range(100))
+    body = gzip.compress(json.dumps(numbers).encode())[:length]
+
+    async def respond(_request: web.BaseRequest) -> web.Response:
+        return web.Response(body=body, content_type=JSON, headers={"Content-Encoding": "gzip"})
+
+    async with (
+        RawTestServer(respond) as server,
+        ClientSession(auto_decompress=False) as session,
+        session.get(server.make_url("/")) as response,
+    ):
+        assert compare([data(numbers)], await read_response(response)) == failure
 
 
 def test_a_shape_holds_no_secrets() -> None:
