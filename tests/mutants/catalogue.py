@@ -41,6 +41,10 @@ STORAGE = "unit/consensus/test_wal.py"
 RECOVERY = "unit/consensus/test_data_loss_recovery.py"
 TRANSCRIPT = "simulation/test_transcripts.py::test_transcript_reproduces_its_output"
 JUDGED = "unit/core/test_steady_state.py unit/core/test_traffic_verdicts.py"
+REQUEST_PLANS = "unit/model/test_http_requests.py"
+SESSIONS = "unit/probes/test_http_session.py"
+BASELINES = "unit/core/test_response_baselines.py"
+SHAPES = "unit/probes/test_response_baseline.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
@@ -853,5 +857,100 @@ MUTANTS = (
         "RESUMABLE",
         "unit/core/test_retargeting.py",
         "RESUMABLE: Final = frozenset({PAUSED})",
+    ),
+    # ---- secrets
+    Mutant(
+        "plain HTTP carries secrets only to this machine",
+        "model.probes.base:validate_secret_transport",
+        "is_loopback_host",
+        REQUEST_PLANS,
+        "True",
+    ),
+    Mutant(
+        "a secret needs a verified certificate",
+        "model.probes.base:validate_secret_transport",
+        "scheme verify",
+        REQUEST_PLANS,
+        "if parts.scheme != 'https': return FieldConflict('https')",
+    ),
+    Mutant(
+        "a Host header cannot redirect a secret",
+        "model.probes.base:validate_secret_transport",
+        "header_names lower",
+        REQUEST_PLANS,
+    ),
+    Mutant(
+        "a ledger does not take its login to another origin",
+        "model.load_parameters:LoadParameters._validate_ledger",
+        "read_origin origin",
+        REQUEST_PLANS,
+    ),
+    Mutant(
+        "plain HTTP gets only the secrets of its own port",
+        "probes.secret_files:secret_folder_name",
+        "scheme",
+        SESSIONS,
+        "True",
+    ),
+    Mutant(
+        "a failure quotes no cookie or captured value",
+        "probes.http_sequence:SequenceRun.confidential_values",
+        "",
+        SESSIONS,
+        "return []",
+    ),
+    Mutant(
+        "the baseline stores no captured value of a redirect",
+        "probes.redaction:redact_location",
+        "",
+        "unit/probes/test_request_rendering.py",
+        "return response",
+    ),
+    Mutant(
+        "init writes no password into a document",
+        "onboarding.credentials:Secrets.protect_data",
+        "_EMBEDDED_PASSWORD",
+        "unit/onboarding/test_recordings.py",
+    ),
+    # ---- response baselines
+    Mutant(
+        "no fault begins before the baseline is stored",
+        "core.planning.planner:_gate_on_baselines",
+        "",
+        BASELINES,
+        "return commands",
+    ),
+    Mutant(
+        "a stored baseline never changes",
+        "core.apply.tasks:record_baselines",
+        "collects_baselines",
+        BASELINES,
+    ),
+    Mutant(
+        "no fault begins before a load has good responses",
+        "core.evaluation.response_baselines:_load_status",
+        "",
+        BASELINES,
+        "return None",
+    ),
+    Mutant(
+        "responses are compared with the baseline",
+        "probes.response_checks:_compare_with_baseline",
+        "",
+        SHAPES,
+        "return None",
+    ),
+    Mutant(
+        "a wildcard in the baseline matches no login page",
+        "probes.response_shape:is_usual_target",
+        "_LOGIN_PATH",
+        SHAPES,
+    ),
+    Mutant(
+        "a shape holds no identifiers",
+        "probes.response_shape:redirect_target",
+        "_WORD_SEGMENT",
+        SHAPES,
+        "True",
     ),
 )
