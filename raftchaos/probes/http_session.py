@@ -65,6 +65,8 @@ _RETRY_DELAYS_SECONDS: Final = (1.0, 2.0, 4.0)
 """The pauses after consecutive logins that did not help. The last one repeats, and may delay the recovery."""
 _UNPROVEN_RETRY_DELAYS_SECONDS: Final = (5.0, 20.0, 60.0)
 """The pauses while the credentials may be wrong. They are long, because a few wrong passwords can lock an account."""
+_MAX_RETRY_AFTER_SECONDS: Final = 60.0
+"""The longest Retry-After that is obeyed. An experiment does not wait much longer for its first login."""
 _RENEWAL_SHARE: Final = 0.8
 """The share of `sessionSeconds` after which the login is repeated, so that it ends before the session expires."""
 _SECRET_CACHE_SECONDS: Final = 0.5
@@ -97,6 +99,16 @@ def _blames_client(response: HttpResponse | None) -> bool:
     if response is None:
         return False
     return response.status < HTTPStatus.INTERNAL_SERVER_ERROR and response.status != HTTPStatus.TOO_MANY_REQUESTS
+
+
+def _requested_delay_seconds(response: HttpResponse | None) -> float | None:
+    """Return how long a refusal asks the client to wait, or None if it does not. It is 0 if it names no seconds."""
+    if response is None or response.status < HTTPStatus.BAD_REQUEST:
+        return None
+    retry_after = response.headers.get("Retry-After")
+    if retry_after is None:
+        return 0.0 if response.status == HTTPStatus.TOO_MANY_REQUESTS else None
+    return min(float(retry_after), _MAX_RETRY_AFTER_SECONDS) if retry_after.isdecimal() else 0.0
 
 
 class HttpSession:
@@ -203,15 +215,23 @@ class HttpSession:
             if failure is None:
                 self._login = _Login(sequence.state, started_at)
             else:
-                self._note_login_failure(LoginFailed(sequence.request_label, failure))
+                is_rate_limited = _requested_delay_seconds(sequence.response) is not None
+                self._note_login_failure(LoginFailed(sequence.request_label, failure, is_rate_limited))
         except ProbeUnavailableError as error:
             self._note_login_failure(error.failure)
         finally:
-            may_be_wrong_password = not self._has_passed and _blames_client(sequence.response)
-            delays = _UNPROVEN_RETRY_DELAYS_SECONDS if may_be_wrong_password else _RETRY_DELAYS_SECONDS
-            self._next_login_at = time.monotonic() + delays[min(self._fruitless_logins, len(delays) - 1)]
+            self._next_login_at = time.monotonic() + self._retry_delay_seconds(sequence.response)
             self._fruitless_logins += 1
             self._login_task = None
+
+    def _retry_delay_seconds(self, response: HttpResponse | None) -> float:
+        """Return the pause after a login that ended with this response."""
+        may_be_wrong_password = not self._has_passed and _blames_client(response)
+        delays = _UNPROVEN_RETRY_DELAYS_SECONDS if may_be_wrong_password else _RETRY_DELAYS_SECONDS
+        delay = delays[min(self._fruitless_logins, len(delays) - 1)]
+        if self._login is not None:
+            return delay  # A Retry-After from the time of a fault must not delay the recovery.
+        return max(delay, _requested_delay_seconds(response) or 0.0)
 
     def _note_login_failure(self, failure: ProbeFailure) -> None:
         if self._login is not None and failure != self._login_failure:

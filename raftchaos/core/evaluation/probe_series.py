@@ -44,7 +44,7 @@ from raftchaos.model.reasons.observations import (
     RequestsHanging,
 )
 from raftchaos.model.reasons.steady_state import FailingBeforeFaults
-from raftchaos.model.state.probe_failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure, is_rate_limited_login
 from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SourcePolicy
 from raftchaos.records.record import MAX_INT64
 
@@ -64,6 +64,8 @@ _STRAGGLER_TIMEOUT_MS: Final = 35_000
 """
 _NO_TRAFFIC_SECONDS: Final = 60.0
 """The time without any request after which the service counts as unobservable."""
+_RATE_LIMITED_LOGIN_SECONDS: Final = 70.0
+"""How long the first fault waits for a probe's rate-limited login. Many limits apply to one minute."""
 _BASELINE_MEASUREMENTS: Final = 100
 """The number of measurements before the first fault that form the baseline."""
 _RATE_LIMIT_PERIOD_MS: Final = 60_000
@@ -352,7 +354,8 @@ class PolledSeries(ProbeSeries):
         self._last_report_ms = {node: self._last_report_ms.get(node, now_ms) for node in nodes}
         for node in nodes:
             streak, failure = self._not_run_streaks.get(node, (0, None))
-            if streak >= probe.failure_threshold:
+            may_wait = now_ms < self._first_fault_ms and streak * probe.interval_seconds < _RATE_LIMITED_LOGIN_SECONDS
+            if streak >= probe.failure_threshold and not (may_wait and is_rate_limited_login(failure)):
                 return ProbeCouldNotRun(probe.name, node, streak, failure)
             silent_seconds = (now_ms - max(self._last_report_ms[node], self._phase_start_ms)) / 1000
             if silent_seconds > timeout_seconds:

@@ -19,7 +19,7 @@ from typing import Final
 from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.slo import SloStatus
 from raftchaos.model.reasons.observations import NoResponseBaseline, NotProbedYet
-from raftchaos.model.state.probe_failures import ProbeFailure
+from raftchaos.model.state.probe_failures import ProbeFailure, is_rate_limited_login
 from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedOrchestration, ResolvedProbe
 from raftchaos.model.state.response_shapes import (
     MAX_DERIVED_TIMEOUT_SECONDS,
@@ -41,6 +41,8 @@ _FAILING_LOAD_TIMEOUT_MS: Final = 15_000
 
 A probe of the load, and its write audit, give up sooner, because they can say more precisely what is wrong.
 """
+RATE_LIMITED_LOAD_TIMEOUT_MS: Final = 55_000
+"""How long the first fault waits for a load's rate-limited login. After a minute, the load would count as absent."""
 
 
 @dataclass
@@ -93,11 +95,12 @@ class BaselineCollector:
         """Return a status for each probe and load whose baseline does not allow the first fault yet.
 
         A probe that must pass before the faults has a baseline as soon as it is healthy, so it needs no status here.
-        Any other probe may fail before the faults, so one result of any kind is enough.
+        Any other probe may fail before the faults, so any result is enough, unless its login is rate-limited.
         """
         statuses = []
         for probe, responses in zip(self._orchestration.steady_state, self._probes, strict=True):
-            if responses.request_count and ProbePhase.BEFORE not in probe.during and not responses.samples:
+            has_result = responses.samples and (responses.good or not is_rate_limited_login(responses.last_failure))
+            if responses.request_count and ProbePhase.BEFORE not in probe.during and not has_result:
                 statuses.append(SloStatus(None, NotProbedYet(probe.name)))
         for load, responses in zip(self._orchestration.load, self._loads, strict=True):
             if responses.request_count and (status := _load_status(load, responses)):
@@ -133,5 +136,7 @@ def _load_status(load: ResolvedLoad, responses: _Responses) -> SloStatus | None:
         return None
     reason = NoResponseBaseline(load.name, responses.good, responses.last_failure)
     failing_ms = 0 if responses.first_failure_ms is None else responses.last_failure_ms - responses.first_failure_ms
-    has_given_up = not responses.good and failing_ms >= _FAILING_LOAD_TIMEOUT_MS
+    is_rate_limited = is_rate_limited_login(responses.last_failure)
+    timeout_ms = RATE_LIMITED_LOAD_TIMEOUT_MS if is_rate_limited else _FAILING_LOAD_TIMEOUT_MS
+    has_given_up = not responses.good and failing_ms >= timeout_ms
     return SloStatus(False if has_given_up else None, reason)

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.core.evaluation.response_baselines import RATE_LIMITED_LOAD_TIMEOUT_MS
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.reasons.assertions import (
     DefectiveWrites,
@@ -26,6 +27,7 @@ from raftchaos.model.reasons.assertions import (
 )
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import Defect
+from raftchaos.model.state.probe_failures import is_rate_limited_login
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.records.record import MAX_INT64
 
@@ -86,8 +88,10 @@ class WriteAuditEvaluator:
         report_without_writes = next((report for report in reports if not report.status.confirmed), None)
         if report_without_writes is None:
             return NoWriteConfirmed(self._load), False
-        timed_out = now_ms - report_without_writes.opened_ms > _FIRST_WRITE_TIMEOUT_MS
-        return NoWriteConfirmed(self._load, report_without_writes.node, report_without_writes.status.failure), timed_out
+        failure = report_without_writes.status.failure
+        timeout_ms = RATE_LIMITED_LOAD_TIMEOUT_MS if is_rate_limited_login(failure) else _FIRST_WRITE_TIMEOUT_MS
+        timed_out = now_ms - report_without_writes.opened_ms > timeout_ms
+        return NoWriteConfirmed(self._load, report_without_writes.node, failure), timed_out
 
     def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether to keep waiting for any of the nodes to compare its write log with the store.

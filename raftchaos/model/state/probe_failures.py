@@ -611,6 +611,16 @@ class LoginFailed(MeasurementFailure, frozen=True, tag="loginFailed"):
 
     request: FailureText
     cause: RequestFailure
+    is_rate_limited: bool = False
+    """Whether the service asked for a later attempt, with the status 429 or a Retry-After header."""
+
+
+def is_rate_limited_login(failure: ProbeFailure | None) -> bool:
+    """Return whether a failure is a login that has to wait its turn.
+
+    All probes and loads of an experiment log in at once, which can exceed the limit of a healthy service.
+    """
+    return isinstance(failure, LoginFailed) and failure.is_rate_limited
 
 
 SessionFailure = (

@@ -40,12 +40,17 @@ class LoginApplication:
         self.is_store_down = False
         """Whether sessions can neither be read nor created. Users then appear to be logged out."""
         self.is_login_down = False
+        self.login_refusal: web.HTTPException | None = None
+        """The response to the next login, if that is to be refused."""
         self.notes: list[str] = []
         self.carts: list[str] = []
 
     async def _create_session(self, password: object) -> str:
         self.login_attempts += 1
         await asyncio.sleep(self.login_seconds)
+        if (refusal := self.login_refusal) is not None:
+            self.login_refusal = None
+            raise refusal
         if self.is_store_down or self.is_login_down:
             raise web.HTTPInternalServerError
         if password != self.password:

@@ -9,8 +9,8 @@ from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.samples import LoadSource, ProbeSample, ProbeSource, SampleSource, TaskSample
 from raftchaos.core.fsm.commands import RecordBaselines
 from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.reasons.observations import FailedRequests, NoResponseBaseline
-from raftchaos.model.state.probe_failures import UnexpectedStatus
+from raftchaos.model.reasons.observations import FailedRequests, NoResponseBaseline, ProbeCouldNotRun
+from raftchaos.model.state.probe_failures import LoginFailed, UnexpectedStatus
 from raftchaos.model.state.resolved import ProbePhase, ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseShape, TaskBaselines
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
@@ -19,6 +19,7 @@ from tests.support.reasons import assert_reason
 LOAD = ResolvedLoad("editors", LoadParameters(url="http://shop/", requests_per_second=10.0))
 PROBE = ResolvedProbe("answers", "http", {"url": "http://shop/"}, {})
 TO_LOGIN = UnexpectedStatus(302, ("2xx",), "/login")
+RATE_LIMITED = LoginFailed("POST /login", UnexpectedStatus(429, ("2xx", "3xx")), is_rate_limited=True)
 
 
 def report(driver: StateMachineDriver, source: SampleSource, sample: ProbeSample, node: str = "n1") -> None:
@@ -72,6 +73,34 @@ def test_a_load_without_a_good_response_prevents_the_faults() -> None:
     result = driver.result("t")
     assert (result.verdict, result.started_ms) == ("inconclusive", 0)
     assert_reason(result.explanation, NoResponseBaseline, load="editors", last_failure=TO_LOGIN)
+
+
+@pytest.mark.parametrize("during", [tuple(ProbePhase), (ProbePhase.CHAOS,)])
+@pytest.mark.parametrize("limited_source", [ProbeSource(0), LoadSource(0)])
+def test_the_first_fault_waits_for_a_rate_limited_login(
+    limited_source: SampleSource, during: tuple[ProbePhase, ...]
+) -> None:
+    driver = StateMachineDriver(nodes=1)
+    driver.accept("t", orchestration("parallel", steady_state=(replace(PROBE, during=during),), load=(LOAD,)))
+    limit_end_ms = driver.now_ms + 45_000
+    while not driver.state.runs:
+        assert "t" in driver.state.tasks, driver.result("t").explanation
+        samples = {ProbeSource(0): good_responses(driver, 1), LoadSource(0): good_responses(driver, 10)}
+        if driver.now_ms < limit_end_ms:
+            samples[limited_source] = ProbeSample(driver.now_ms, ((0, 0),), RATE_LIMITED)
+        task_samples = [TaskSample("t", source, sample) for source, sample in samples.items()]
+        driver.services.on_samples(driver.now_ms, driver.state, "n1", task_samples)
+        driver.settle()
+        driver.now_ms += 1000
+    assert driver.now_ms > limit_end_ms
+
+
+def test_a_login_that_stays_rate_limited_is_named_as_the_cause() -> None:
+    driver = StateMachineDriver(nodes=1)
+    driver.accept("t", orchestration("parallel", steady_state=(PROBE,)))
+    while "t" in driver.state.tasks:
+        report(driver, ProbeSource(0), ProbeSample(driver.now_ms, ((0, 0),), RATE_LIMITED))
+    assert_reason(driver.result("t").explanation, ProbeCouldNotRun, last_failure=RATE_LIMITED)
 
 
 def test_a_probe_that_applies_only_under_the_faults_has_a_baseline() -> None:

@@ -14,7 +14,7 @@ from raftchaos.model.reasons.assertions import DefectiveWrites, WriteAuditGap, W
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.observations import NoWriteConfirmed
 from raftchaos.model.spec.write_audit import WriteAuditSpec
-from raftchaos.model.state.probe_failures import StoreRequestFailed
+from raftchaos.model.state.probe_failures import LoginFailed, StoreRequestFailed, UnexpectedStatus
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedLoad
 from raftchaos.records.record import MAX_INT64
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration
@@ -171,6 +171,15 @@ def test_a_lost_write_log_makes_the_verdict_inconclusive(how: str, leader_lost: 
     verdict, reason = audit.end()
     assert verdict == "inconclusive"
     assert isinstance(reason, WriteAuditGap)
+
+
+def test_a_rate_limited_login_has_more_time_for_its_first_write() -> None:
+    audit = AuditedTask()
+    failure = LoginFailed("POST /login", UnexpectedStatus(429, ("2xx",)), is_rate_limited=True)
+    audit.send_status("n1", WriteAuditStatus("a", 0, 1, 0, 1, failure=failure))
+    result = audit.driver.finish("t")
+    assert result.explanation.reasons == (NoWriteConfirmed("orders", "n1", failure),)
+    assert result.ended_ms > START_MS + 45_000
 
 
 def test_a_store_that_confirms_nothing_gets_no_fault() -> None:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
+from aiohttp import web
 
 from raftchaos.clock import SystemClock
 from raftchaos.model.load_parameters import LoadParameters
@@ -25,6 +27,7 @@ from raftchaos.model.state.probe_failures import (
     SequenceFailed,
     TextNotFound,
     UnexpectedStatus,
+    is_rate_limited_login,
 )
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes import http_session
@@ -166,6 +169,31 @@ async def test_a_wrong_password_is_reported_and_not_tried_again_at_once(
     assert application.login_attempts == 1
 
 
+@pytest.mark.usefixtures("no_back_off")
+@pytest.mark.parametrize(
+    ("refusal", "headers", "delay_seconds"),
+    [
+        (web.HTTPTooManyRequests, {}, 0),
+        (web.HTTPTooManyRequests, {"Retry-After": "Fri, 31 Dec 1999 23:59:59 GMT"}, 0),
+        (web.HTTPServiceUnavailable, {"Retry-After": "1"}, 1),
+    ],
+)
+async def test_a_rate_limited_login_is_repeated_when_the_service_allows_it(
+    application: LoginApplication,
+    tmp_path: Path,
+    refusal: type[web.HTTPError],
+    headers: dict[str, str],
+    delay_seconds: int,
+) -> None:
+    application.login_refusal = refusal(headers=headers)
+    user = User(tmp_path, url=f"{application.url}/home", login=FORM_LOGIN)
+    started_at = time.monotonic()
+    assert is_rate_limited_login(await user.check())
+    assert started_at + delay_seconds <= user.prober._session._next_login_at <= time.monotonic() + delay_seconds
+    await until(lambda: time.monotonic() >= user.prober._session._next_login_at, 30.0)
+    assert await user.check() is None
+
+
 async def test_the_login_is_not_part_of_the_latency(application: LoginApplication, tmp_path: Path) -> None:
     application.login_seconds = 1.5
     result = await User(tmp_path, timeout=1.4, url=f"{application.url}/home", login=FORM_LOGIN).result()
@@ -204,6 +232,14 @@ async def test_a_failure_quotes_no_part_of_a_cookie_or_captured_value(
     application: LoginApplication, tmp_path: Path, parameters: dict[str, Any]
 ) -> None:
     user = User(tmp_path, {"body": {"contains": "paid"}}, url=f"{application.url}/home", **parameters)
+    assert await user.check() == TextNotFound("your session is ***", "paid")
+
+
+async def test_a_failure_quotes_no_cookie_of_a_secret_header(application: LoginApplication, tmp_path: Path) -> None:
+    application.sessions.add("0123456789")
+    (tmp_path / application.url.removeprefix("http://") / "cookie").write_text("theme=dark; session=0123456789; a=b")
+    headers = {"Cookie": {"valueFrom": "cookie"}}
+    user = User(tmp_path, {"body": {"contains": "paid"}}, url=f"{application.url}/home", headers=headers)
     assert await user.check() == TextNotFound("your session is ***", "paid")
 
 
