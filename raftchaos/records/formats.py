@@ -83,7 +83,7 @@ class Format:
 
 DATA_DIRECTORY: Final = Format(
     "data-directory",
-    3,
+    4,
     "revert any faults left there with `raftchaos fault revert --all --data-dir DIR` and start with an empty data "
     "directory",
 )
