@@ -29,6 +29,7 @@ from raftchaos.model.faults.host.dns_failure import DnsFailureParameters
 from raftchaos.model.faults.network_base import NetworkParameters
 from raftchaos.model.faults.process_selector import ProcessSelection
 from raftchaos.model.faults.proxy import INTERNAL_FAULTS
+from raftchaos.model.http_requests import RequestPath
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import PROBES, probe_type
 from raftchaos.model.probes.base import CONNECTS_TO_URL
@@ -376,7 +377,8 @@ def test_every_url_of_a_probe_or_a_load_is_marked_as_a_destination() -> None:
     kinds = [LoadParameters, *(probe_type(name).parameters for name in PROBES)]
     urls = [arguments for kind in kinds for arguments in type_arguments(kind) if SECRET_URL in arguments]
     assert len(urls) > 3
-    assert all(CONNECTS_TO_URL in arguments for arguments in urls)
+    # The path of a request in a sequence is redacted like a URL, but it names no host.
+    assert all(CONNECTS_TO_URL in arguments or arguments == get_args(RequestPath) for arguments in urls)
 
 
 def test_a_probe_without_a_destination_needs_permission_for_the_node(server: FakeApiServer) -> None:
