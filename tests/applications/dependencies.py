@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 from collections.abc import Callable
+from pathlib import Path
 
 from tests.applications.client import Client
 from tests.applications.installation import find_program, install_from_conda_forge
@@ -73,7 +74,11 @@ def _start_seaweedfs(processes: ProcessGroup) -> int:
     (processes.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
     ports = {server: free_port() for server in ("master", "volume", "filer", "s3")}
     options = [f"-{server}.port={port}" for server, port in ports.items()]
-    options += [f"-{server}.port.grpc={free_port()}" for server in ports]
+    for server in ports:
+        grpc_port = free_port()
+        options.append(f"-{server}.port.grpc={grpc_port}")
+        # SeaweedFS leaves this socket behind, and has no option for its location.
+        processes.callback(Path(f"/tmp/seaweedfs-{server}-grpc-{grpc_port}.sock").unlink, missing_ok=True)
     options += ["-ip=127.0.0.1", f"-dir={data_folder}", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
     options += ["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock", "-master.peers=none"]
     options += ["-master.volumeSizeLimitMB=64", "-volume.max=100", "-volume.preStopSeconds=0"]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import concurrent.futures
 import contextlib
-import functools
 import itertools
 import json
 import sys
@@ -21,7 +20,7 @@ from tests.applications import dependencies
 from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
 from tests.applications.client import Client, Observation
 from tests.applications.experiments import LEDGER_PREFIX, RECOVERY_SECONDS, Check, Experiment, Json, experiment_document
-from tests.applications.processes import ProcessGroup, free_port, is_listening, wait_until
+from tests.applications.processes import ProcessGroup, SuiteError, free_port, is_listening, wait_until
 from tests.applications.truth import (
     FaultPeriod,
     Grade,
@@ -205,11 +204,21 @@ class Runner:
     def _wait_until_healthy(self) -> None:
         """Wait until every page works, so that no experiment inherits the damage of another."""
         for name in self._application.pages:
-            wait_until(functools.partial(self._works, name), _HEALTH_TIMEOUT_SECONDS, f'the page "{name}" works')
+            self._wait_until_page_works(name)
 
-    def _works(self, page_name: str) -> bool:
-        self._processes.check_servers()
-        return self._client.observe(self._application.pages[page_name]).problem is None
+    def _wait_until_page_works(self, name: str) -> None:
+        problem = None
+
+        def works() -> bool:
+            nonlocal problem
+            self._processes.check_servers()
+            problem = self._client.observe(self._application.pages[name]).problem
+            return problem is None
+
+        try:
+            wait_until(works, _HEALTH_TIMEOUT_SECONDS, f'the page "{name}" works')
+        except SuiteError as error:
+            raise SuiteError(f"{error} The latest problem was: {problem}.") from error
 
     def _write(self, file_name: str, content: Json) -> None:
         # The round trip through JSON removes shared objects, which YAML would write as aliases.

@@ -105,7 +105,7 @@ APPLICATION = Application(
     },
     pages={
         "home": Page("/", "Welcome to your new Wagtail site"),
-        "editor": Page("/admin/pages/2/history/", "Welcome to your new Wagtail site"),
+        "editor": Page("/admin/pages/2/view_draft/", "Welcome to your new Wagtail site"),
     },
     experiments=[
         *experiments(POSTGRESQL, [faults.SLOW, faults.DOWN, faults.HANGS, faults.POSTGRESQL_CANCELS], "home"),
