@@ -123,10 +123,10 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
 def unreached_request_hints(view: TaskView) -> list[str]:
     """Return which request to probe instead, if the task was inconclusive because its requests evade a fault."""
     for reason in view.reasons[:1]:
-        if reason.code == "dependencyNotUsed":
+        if reason.code in ("dependencyNotUsed", "dependencyUseNotShown"):
             proxies = " or ".join(reason.facts["proxies"]["first"])
             return [f"probe a page that needs {proxies} (if this one does, your service bypasses the proxy)"]
-        if reason.code == "faultTouchedNothing":
+        if reason.code in ("faultTouchedNothing", "onlyOtherCallsMatched"):
             faults = (fault for step in view.steps if step.name == reason.facts["step"] for fault in step.faults)
             if any(fault.type == reason.facts["fault"] and _affects_only_writes(fault) for fault in faults):
                 return ["the fault affects only writes: use a request that writes, such as one with `method: POST`"]

@@ -95,8 +95,9 @@ the loss of a process, a node or the leader.
 
 A fault on a dependency says nothing about a page that never calls it, even if it affects a worker that polls the same
 dependency. raftchaos therefore measures how many calls one request of each `http` probe, `tcp` probe and load makes
-through each proxy. A *call* is one round trip: a request, a query, or a pipeline of commands. The calls that begin
-while a request is in progress are compared with the *background* calls between the requests and before the experiment.
+through each proxy of the target nodes. A *call* is one round trip: a request, a query, or a pipeline of commands.
+The calls that begin while a request is in progress are compared with the *background* calls between the requests and
+before the experiment.
 To keep out of step with pollers, each interval of a probe is shortened at random by up to a tenth.
 
 If the service survived, the measurement decides the verdict:
@@ -104,8 +105,11 @@ If the service survived, the measurement decides the verdict:
 - If some request calls the dependency, if only when a cache misses or another dependency fails, the task has *passed*.
   The verdict names any other requests that do not call it.
 - If no request calls it, the task is *inconclusive*: "GET /api/issues does not use redis".
-- If the background is too busy or irregular to tell, the task has *passed*, and the verdict says that this could not be
-  measured. It is *inconclusive* if a fault that delays every call has delayed no request.
+- If a fault selects calls, as `match` and read-only errors do, and it affected only background calls, the task is
+  *inconclusive* too.
+- If the measurement cannot tell and no request failed under the fault, the task is *inconclusive* too, provided that
+  most requests coincide with no background call. With a busier or unknown background it has *passed*, and
+  the verdict says that this could not be measured, unless a fault that delays every call has delayed no request.
 
 There are three exceptions:
 

@@ -768,7 +768,7 @@ MUTANTS = (
     Mutant(
         "a fault on a dependency that no probe uses cannot pass",
         "core.evaluation.verdict:pass_if_reached",
-        "DependencyNotUsed",
+        "RequestsNotReached",
         "verdicts",
     ),
     Mutant("a service that does not recover fails", "core.evaluation.verdict:_verdict", "recovery_failure", JUDGED),

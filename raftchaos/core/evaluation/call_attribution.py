@@ -135,12 +135,12 @@ def attribute_calls(
     return attributions
 
 
-def is_used_jointly(series: CallSeries, sources: Collection[Source], fault_free: Interval, margin_ms: int) -> bool:
-    """Return whether some of the sources use a dependency. This works even if their requests always overlap."""
+def joint_use(series: CallSeries, sources: Collection[Source], fault_free: Interval, margin_ms: int) -> Attribution:
+    """Return how the sources use a dependency when taken together. This works even if their requests always overlap."""
     periods = [period for source in sources for period in source.periods]
     joint_source = Source(periods, max(source.interval_ms for source in sources))
     (attribution,) = attribute_calls(series, {0: joint_source}, fault_free, margin_ms).values()
-    return attribution.use is DependencyUse.USED
+    return attribution
 
 
 def _attribute_with_padding(

@@ -19,9 +19,12 @@ first fault. A request is *bad* if it failed or was too slow.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
+from itertools import islice
 from math import inf
+from operator import itemgetter
 from statistics import fmean, median_low
 from typing import Final, NamedTuple
 
@@ -68,7 +71,7 @@ class HostLoadHistory:
         self._readings: dict[str, deque[tuple[int, HostLoad]]] = {}
 
     def add(self, node: str, at_ms: int, load: HostLoad) -> None:
-        """Record a reading, which describes the time up to `at_ms`."""
+        """Record a reading, which describes the time up to `at_ms`. A node's readings must be in order."""
         self._readings.setdefault(node, deque(maxlen=_MAX_READINGS)).append((at_ms, load))
 
     def retain_nodes(self, nodes: Collection[str]) -> None:
@@ -77,7 +80,10 @@ class HostLoadHistory:
 
     def average(self, node: str, since_ms: int, until_ms: int) -> HostLoad | None:
         """Return the average of the readings that were taken in a period, or None if there are none."""
-        loads = [load for at_ms, load in self._readings.get(node, ()) if since_ms < at_ms <= until_ms]
+        readings = self._readings.get(node, deque())
+        first = bisect_right(readings, since_ms, key=itemgetter(0))
+        last = bisect_right(readings, until_ms, key=itemgetter(0))
+        loads = [load for _, load in islice(readings, first, last)]
         if not loads:
             return None
         return HostLoad(fmean(load.slowdown for load in loads), round(fmean(load.loop_lag_ms for load in loads)))

@@ -8,6 +8,9 @@ A *source* is a probe or load that sends requests to the service. It is *judged*
 before the faults. Some checks see more than their own requests, for example a Prometheus query or the traffic of
 a proxy. Any call may matter to those, so a task that has one is never held to have missed its traffic.
 
+A fault that selects calls, such as writes, can miss requests that do use its dependency. For such a fault, the
+attribution is repeated with only the calls that it affected.
+
 The result can only keep a task from passing. A breach remains a breach, because a background worker can take the whole
 service down.
 """
@@ -15,20 +18,29 @@ service down.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos import limits
-from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, is_used_jointly
+from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, joint_use
 from raftchaos.core.evaluation.samples import CallTimings
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.stats.active_intervals import Interval, merge_intervals
-from raftchaos.core.stats.call_log import CallLog, RequestPeriod
-from raftchaos.model.faults.proxy import EXPLORE, PROXY_FAULTS
+from raftchaos.core.stats.call_log import CallLog, CallSlot, RequestPeriod
+from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.reasons.base import NameSample
-from raftchaos.model.reasons.execution import DependencyNotUsed, DependencyUsedBySome, DependencyUseUnknown, Reach
+from raftchaos.model.reasons.execution import (
+    DependencyNotUsed,
+    DependencyUsedBySome,
+    DependencyUseNotShown,
+    DependencyUseUnknown,
+    OnlyOtherCallsMatched,
+    Reach,
+    RequestsNotReached,
+)
+from raftchaos.model.state.coverage import has_selected_calls
 from raftchaos.model.state.dependency_calls import DependencyUse, StoredDependencyCalls
 from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedFault, ResolvedOrchestration, ResolvedStep
@@ -45,6 +57,10 @@ _CLOCK_MARGIN_MS: Final = 5
 """The uncertainty of times from different nodes, in addition to the measured difference between their clocks."""
 _MAX_ANALYZED_PROXIES: Final = 12
 """This limits the time for which the analysis occupies the leader."""
+_MAX_STORED_SLOTS: Final = 300_000
+"""This limits the leader's memory and time if many nodes report calls. Further calls count as unobserved."""
+_MAX_SPARSE_BACKGROUND_CALLS: Final = 0.5
+"""With fewer background calls in the time of one request, most requests coincide with none."""
 _MIN_BASELINE_REQUESTS: Final = 3
 """With fewer requests before the first fault, the calls are measured after the last fault instead."""
 _MIN_VISIBLE_DELAY_MS: Final = 100
@@ -74,14 +90,60 @@ class _SourceInfo(NamedTuple):
     has_write_audit: bool = False
 
 
+class _InjectedFault(NamedTuple):
+    """A fault on proxies, with the runs in which it was active."""
+
+    step: ResolvedStep
+    fault: ResolvedFault
+    proxies: Sequence[str]
+    runs: Sequence[Run]
+    selects_calls: bool
+    """Whether the fault affected only the calls that it matches, and there were others."""
+    is_only_cause: bool
+    """Whether no fault on anything else was active at the same time, so that this one explains a change in requests."""
+
+
 def timed_sources(orchestration: ResolvedOrchestration) -> frozenset[int]:
     """Return the numbers of the sources whose requests the nodes must time. Without a proxy fault, there are none."""
     return frozenset(_sources_of(orchestration)) if any(map(_proxy_faults, orchestration.steps)) else frozenset()
 
 
-def _proxy_faults(step: ResolvedStep) -> list[ResolvedFault]:
-    """Return a step's faults on the nodes' proxies. Faults on pods are left out: their proxies have no baseline."""
-    return [fault for fault in step.faults if fault.type in PROXY_FAULTS and fault.type != EXPLORE and not step.pods]
+def _proxy_faults(step: ResolvedStep) -> dict[int, ResolvedFault]:
+    """Return a step's faults on the nodes' proxies by index. Pods are left out: their proxies have no baseline."""
+    return {index: fault for index, fault in enumerate(step.faults) if fault.type in PROXY_FAULTS and not step.pods}
+
+
+def _injected_faults(task: Task, active_runs: Sequence[Run], nodes: Mapping[str, Node]) -> Iterator[_InjectedFault]:
+    """Yield the faults on the nodes' proxies that were active in any of the runs."""
+    steps = task.orchestration.steps
+    runs_by_step: dict[int, list[Run]] = {}
+    for run in active_runs:
+        runs_by_step.setdefault(run.id.step, []).append(run)
+    times_by_step = {step_index: _active_time(runs) for step_index, runs in runs_by_step.items()}
+    for step_index, runs in sorted(runs_by_step.items()):
+        concurrent_faults = [
+            fault
+            for other_index, times in times_by_step.items()
+            if _common_time([times, times_by_step[step_index]])
+            for fault in steps[other_index].faults
+        ]
+        for index, fault in _proxy_faults(steps[step_index]).items():
+            effects = [run.effects[index] for run in runs if index < len(run.effects)]
+            yield _InjectedFault(
+                steps[step_index],
+                fault,
+                _proxies_of(fault, task, nodes),
+                runs,
+                selects_calls=any(map(has_selected_calls, effects)),
+                is_only_cause=all(
+                    other.type in PROXY_FAULTS and other.common.proxies == fault.common.proxies
+                    for other in concurrent_faults
+                ),
+            )
+
+
+def _active_time(runs: Iterable[Run]) -> tuple[Interval, ...]:
+    return merge_intervals((run.active_ms, run.ended_ms) for run in runs)
 
 
 def _sources_of(orchestration: ResolvedOrchestration) -> dict[int, _SourceInfo]:
@@ -136,13 +198,15 @@ class ReachEvaluator:
         self._periods: dict[int, list[RequestPeriod]] = {}
         self._sending_nodes: set[str] = set()
         self._logs_by_node: dict[str, list[CallLog]] = {}
+        self._slot_count = 0
         self._clock_lag_ms: dict[str, int] = {}
         """For each node, the shortest apparent travel time of a sample, which includes the lag of the node's clock."""
 
     def on_timings(self, node: str, timings: CallTimings, travel_ms: int) -> None:
         """Record a sample. `travel_ms` is its arrival time on the leader's clock minus its time on the node's clock."""
         self._clock_lag_ms[node] = min(travel_ms, self._clock_lag_ms.get(node, travel_ms))
-        if timings.call_log is not None:
+        if timings.call_log is not None and self._slot_count < _MAX_STORED_SLOTS:
+            self._slot_count += timings.call_log.slot_count
             self._logs_by_node.setdefault(node, []).append(timings.call_log)
         for index, periods in timings.requests.items():
             if index in self._sources and periods:
@@ -158,13 +222,8 @@ class ReachEvaluator:
         if not (self._periods and self._logs_by_node) or (stored.dependency_calls and stored.reach is None):
             return stored
         active_runs = [run for run in runs if run.active_ms]
-        steps = task.orchestration.steps
-        faults = [
-            (index, fault, _proxies_of(fault, task, nodes))
-            for index in sorted({run.id.step for run in active_runs})
-            for fault in _proxy_faults(steps[index])
-        ]
-        faulted_proxies = [proxy for _, _, proxies in faults for proxy in proxies]
+        faults = list(_injected_faults(task, active_runs, nodes))
+        faulted_proxies = [proxy for injected in faults for proxy in injected.proxies]
         fault_free = self._fault_free_period(active_runs)
         calls = self._measure(task, nodes, faulted_proxies, fault_free)
         dependency_calls = tuple(calls.values())[: limits.MAX_DEPENDENCY_CALLS]
@@ -172,26 +231,40 @@ class ReachEvaluator:
             return ReachResult(dependency_calls)
 
         # A fault that broke the service has reached it, and an assertion about a proxy judges all of its traffic.
-        broken_steps = {run.id.step for run in runs if run.survival is Survival.BROKE}
-        reached_proxies = {proxy for index, _, proxies in faults if index in broken_steps for proxy in proxies}
+        breaking_faults = [
+            injected for injected in faults if any(run.survival is Survival.BROKE for run in injected.runs)
+        ]
+        reached_proxies = {proxy for injected in breaking_faults for proxy in injected.proxies}
         reached_proxies |= {
             assertion.subject
             for assertion in task.orchestration.assertions
             if assertion.kind in (AssertionKind.AMPLIFICATION, AssertionKind.BREAKER)
         }
         analyzed_proxies = list(dict.fromkeys(proxy for _, proxy in calls))[:_MAX_ANALYZED_PROXIES]
-        reached_proxies |= {
-            proxy
-            for proxy in analyzed_proxies
-            if proxy in faulted_proxies and self._is_used_jointly(proxy, calls, task, nodes, fault_free)
-        }
-        findings = [
-            self._reach_of(steps[index], fault, proxies, calls, [run for run in active_runs if run.id.step == index])
-            for index, fault, proxies in faults
-            if proxies and reached_proxies.isdisjoint(proxies)
+        for proxy in set(analyzed_proxies).intersection(faulted_proxies):
+            calls |= self._measure_jointly(proxy, calls, task, nodes, fault_free)
+        first_fault_ms = min((run.active_ms for run in active_runs), default=0)
+        open_faults = [
+            injected for injected in faults if injected.proxies and reached_proxies.isdisjoint(injected.proxies)
         ]
-        worst_first = (DependencyNotUsed, DependencyUseUnknown, DependencyUsedBySome)
+        findings = [self._reach_of(injected, calls, first_fault_ms) for injected in open_faults]
+        selective_faults = [injected for injected in open_faults if injected.selects_calls]
+        findings += [
+            self._missed_by_selection(injected, task, nodes) for injected in selective_faults[:_MAX_ANALYZED_PROXIES]
+        ]
+        worst_first = (
+            DependencyNotUsed,
+            OnlyOtherCallsMatched,
+            DependencyUseNotShown,
+            DependencyUseUnknown,
+            DependencyUsedBySome,
+        )
         worst = next((finding for kind in worst_first for finding in findings if isinstance(finding, kind)), None)
+        # A new leader may lack the data from the time of the faults, and that must not turn a miss into a pass.
+        if isinstance(stored.reach, OnlyOtherCallsMatched) or (
+            isinstance(stored.reach, RequestsNotReached) and isinstance(worst, DependencyUseUnknown)
+        ):
+            worst = stored.reach
         return ReachResult(dependency_calls, worst)
 
     # ---- Measuring
@@ -211,7 +284,7 @@ class ReachEvaluator:
 
     def _measure(
         self, task: Task, nodes: Mapping[str, Node], faulted_proxies: Sequence[str], fault_free: Interval
-    ) -> _CallsBySourceAndProxy:
+    ) -> dict[tuple[int, str], StoredDependencyCalls]:
         """Return the calls by source and proxy, for the proxies with faults and then for the others that had calls."""
         called_proxies = {proxy for logs in self._logs_by_node.values() for log in logs for proxy in log.slots_by_proxy}
         named_proxies = {
@@ -238,36 +311,40 @@ class ReachEvaluator:
                 measured[index, proxy] = earlier if keeps_earlier else current
         return measured
 
-    def _is_used_jointly(
+    def _measure_jointly(
         self, proxy: str, calls: _CallsBySourceAndProxy, task: Task, nodes: Mapping[str, Node], fault_free: Interval
-    ) -> bool:
-        """Return whether several judged sources use a proxy, although none of them could be shown to use it alone."""
+    ) -> _CallsBySourceAndProxy:
+        """Return the calls of the judged sources that could not be measured separately, as if they were one source."""
         uses = {index: calls[index, proxy].use for index in self._periods if (index, proxy) in calls}
         undecided = [
-            self._source(index)
-            for index, use in uses.items()
-            if use is DependencyUse.UNKNOWN and self._sources[index].is_judged
+            index for index, use in uses.items() if use is DependencyUse.UNKNOWN and self._sources[index].is_judged
         ]
         if len(undecided) <= 1 or DependencyUse.USED in uses.values():
-            return False
-        return is_used_jointly(self._series_of(proxy, task, nodes), undecided, fault_free, self._margin_ms(proxy))
+            return {}
+        sources = [self._source(index) for index in undecided]
+        attribution = joint_use(self._series_of(proxy, task, nodes), sources, fault_free, self._margin_ms(proxy))
+        if attribution.use is DependencyUse.UNKNOWN:
+            return {}
+        return {(index, proxy): _to_stored(self._sources[index], proxy, attribution) for index in undecided}
 
     def _source(self, index: int) -> Source:
         return Source(self._periods[index], self._sources[index].interval_ms)
 
     def _series_of(self, proxy: str, task: Task, nodes: Mapping[str, Node]) -> CallSeries:
-        """Return the calls through a proxy. They count as observed while every node with that proxy reported them."""
-        hosts = [
-            name
-            for name, node in nodes.items()
-            if proxy in node.proxies and (node.status is not NodeStatus.FAILED or name in task.targets)
-        ]
-        slots = [
-            (log.start_ms + slot.offset_ms, slot.calls, slot.overlapping)
-            for logs in self._logs_by_node.values()
-            for log in logs
-            for slot in log.slots_by_proxy.get(proxy) or ()
-        ]
+        """Return the calls through a proxy."""
+        hosts = _hosts_of(proxy, task, nodes)
+        slots = [(at_ms, slot.calls, slot.overlapping) for at_ms, slot in self._slots(proxy, hosts) if slot.calls]
+        return CallSeries(slots, self._observed_time(proxy, hosts))
+
+    def _slots(self, proxy: str, hosts: Iterable[str]) -> Iterator[tuple[int, CallSlot]]:
+        """Yield each slot of a proxy on these nodes, with its time."""
+        for host in hosts:
+            for log in self._logs_by_node.get(host, ()):
+                for slot in log.slots_by_proxy.get(proxy) or ():
+                    yield log.start_ms + slot.offset_ms, slot
+
+    def _observed_time(self, proxy: str, hosts: Iterable[str]) -> list[Interval]:
+        """Return the time for which all of these nodes have reported the calls through a proxy."""
         reported_by_host = [
             merge_intervals(
                 (log.start_ms, log.end_ms)
@@ -276,7 +353,7 @@ class ReachEvaluator:
             )
             for host in hosts
         ]
-        return CallSeries(slots, _common_time(reported_by_host))
+        return _common_time(reported_by_host)
 
     def _margin_ms(self, proxy: str) -> int:
         """Return how far the times of the requests and those of a proxy's calls may be off relative to each other.
@@ -293,34 +370,101 @@ class ReachEvaluator:
 
     # ---- Comparing with the faults
 
-    def _reach_of(
-        self,
-        step: ResolvedStep,
-        fault: ResolvedFault,
-        proxies: Sequence[str],
-        calls: _CallsBySourceAndProxy,
-        runs: Sequence[Run],
-    ) -> Reach | None:
+    def _reach_of(self, injected: _InjectedFault, calls: _CallsBySourceAndProxy, first_fault_ms: int) -> Reach | None:
         """Return what there is to say about a fault's reach, or None if it reached every judged source."""
         requests_by_use: dict[DependencyUse, list[str]] = {use: [] for use in DependencyUse}
+        may_hide_use = False
         for index, source in self._sources.items():
-            measured = [calls[index, proxy] for proxy in proxies if (index, proxy) in calls]
+            measured = [calls[index, proxy] for proxy in injected.proxies if (index, proxy) in calls]
             if not (source.is_judged and measured):
                 continue
             use = _combined_use(source, measured)
-            was_delayed = _was_delayed(fault, runs, self._periods.get(index, ()))
-            if was_delayed:
+            periods = self._periods.get(index, ())
+            before = [period for period in periods if period.end_ms < first_fault_ms]
+            during = _periods_during(injected.runs, periods)
+            was_delayed = _was_delayed(injected.fault, before, during)
+            if was_delayed and injected.is_only_cause:
                 use = DependencyUse.USED
             elif was_delayed is False and use is DependencyUse.UNKNOWN and not source.has_write_audit:
                 use = DependencyUse.UNUSED
+            if use is DependencyUse.UNKNOWN:
+                has_failures = any(period.failed for period in during)
+                may_hide_use |= source.has_write_audit or has_failures or not _has_sparse_background(measured, periods)
             requests_by_use[use].append(source.request)
-        dependencies = NameSample.from_names(fault.common.proxies or proxies)
+        dependencies = _dependency_names(injected)
         unused = NameSample.from_names(requests_by_use[DependencyUse.UNUSED])
+        unknown = NameSample.from_names(requests_by_use[DependencyUse.UNKNOWN])
         if requests_by_use[DependencyUse.USED]:
             return DependencyUsedBySome(dependencies, unused) if unused.total else None
-        if requests_by_use[DependencyUse.UNKNOWN]:
-            return DependencyUseUnknown(dependencies, NameSample.from_names(requests_by_use[DependencyUse.UNKNOWN]))
-        return DependencyNotUsed(fault.type, step.name, dependencies, unused) if unused.total else None
+        if may_hide_use:
+            return DependencyUseUnknown(dependencies, unknown)
+        if unknown.total:
+            return DependencyUseNotShown(injected.fault.type, injected.step.name, dependencies, unknown)
+        return (
+            DependencyNotUsed(injected.fault.type, injected.step.name, dependencies, unused) if unused.total else None
+        )
+
+    def _missed_by_selection(
+        self, injected: _InjectedFault, task: Task, nodes: Mapping[str, Node]
+    ) -> OnlyOtherCallsMatched | None:
+        """Return the evidence that the calls which a fault selected were not those of any judged source, or None."""
+        judged = {index: source for index, source in self._sources.items() if source.is_judged}
+        if any(source.has_write_audit or index not in self._periods for index, source in judged.items()):
+            return None
+        active_time = _active_time(injected.runs)
+        hosts_by_proxy = {proxy: _hosts_of(proxy, task, nodes) for proxy in injected.proxies}
+        slots = [
+            (at_ms, slot.affected, 0)
+            for proxy, hosts in hosts_by_proxy.items()
+            for at_ms, slot in self._slots(proxy, hosts)
+            if slot.affected
+        ]
+        reported_times = [self._observed_time(proxy, hosts) for proxy, hosts in hosts_by_proxy.items()]
+        series = CallSeries(slots, _common_time([active_time, *reported_times]))
+        periods = [period for index in judged for period in _periods_during(injected.runs, self._periods[index])]
+        if not (periods and any(series.count(*interval) for interval in series.observed)):
+            return None
+        joint_source = Source(periods, max(source.interval_ms for source in judged.values()))
+        attribution = joint_use(series, [joint_source], (0, MAX_INT64), max(map(self._margin_ms, injected.proxies)))
+        if attribution.use is not DependencyUse.UNUSED:
+            return None
+        requests = NameSample.from_names([source.request for source in judged.values()])
+        return OnlyOtherCallsMatched(injected.fault.type, injected.step.name, _dependency_names(injected), requests)
+
+
+def _dependency_names(injected: _InjectedFault) -> NameSample:
+    return NameSample.from_names(injected.fault.common.proxies or injected.proxies)
+
+
+def _hosts_of(proxy: str, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the nodes whose calls through a proxy count: the task's targets, or else any nodes with that proxy.
+
+    A request that uses a proxy of the same name on another node never meets the faults.
+    """
+    hosts = [name for name, node in nodes.items() if proxy in node.proxies]
+    targets = [name for name in hosts if name in task.targets]
+    return targets or [name for name in hosts if nodes[name].status is not NodeStatus.FAILED]
+
+
+def _periods_during(runs: Sequence[Run], periods: Iterable[RequestPeriod]) -> list[RequestPeriod]:
+    """Return the periods that began while one of the runs was active."""
+    active_time = _active_time(runs)
+    return [
+        period for period in periods if any(start_ms <= period.start_ms < end_ms for start_ms, end_ms in active_time)
+    ]
+
+
+def _has_sparse_background(measured: Sequence[StoredDependencyCalls], periods: Sequence[RequestPeriod]) -> bool:
+    """Return whether there are background calls, but so few that most requests coincide with none.
+
+    The calls of a request stand out from such a background. A busier one can hide them. It usually comes from other
+    clients, so requiring a measurement would keep a service that is in use from ever passing.
+    """
+    rates = [calls.background_calls_per_second for calls in measured]
+    if None in rates or not periods:
+        return False
+    request_seconds = median(period.end_ms - period.start_ms for period in periods) / 1000
+    return 0 < sum(filter(None, rates)) * request_seconds < _MAX_SPARSE_BACKGROUND_CALLS
 
 
 def _proxies_of(fault: ResolvedFault, task: Task, nodes: Mapping[str, Node]) -> list[str]:
@@ -357,7 +501,9 @@ def _combined_use(source: _SourceInfo, measured: Sequence[StoredDependencyCalls]
     return DependencyUse.UNKNOWN if DependencyUse.UNKNOWN in uses or may_write_later else DependencyUse.UNUSED
 
 
-def _was_delayed(fault: ResolvedFault, runs: Sequence[Run], periods: Iterable[RequestPeriod]) -> bool | None:
+def _was_delayed(
+    fault: ResolvedFault, periods_before: Iterable[RequestPeriod], periods_during: Iterable[RequestPeriod]
+) -> bool | None:
     """Return whether a fault that delays every call has delayed a source's requests.
 
     This decides even if the background is too busy to attribute the calls. The result is None for other faults, and if
@@ -366,16 +512,9 @@ def _was_delayed(fault: ResolvedFault, runs: Sequence[Run], periods: Iterable[Re
     delay_ms = _delay_of_every_call_ms(fault)
     if delay_ms is None:
         return None
-    start_ms = min(run.active_ms for run in runs)
-    before = []
-    during = []
-    for period in periods:
-        if period.requests != 1:
-            continue  # The duration of a single request is unknown.
-        if period.end_ms < start_ms:
-            before.append(period.end_ms - period.start_ms)
-        elif any(run.active_ms <= period.start_ms < run.ended_ms for run in runs):
-            during.append(period.end_ms - period.start_ms)
+    # If a period has several requests, the duration of each is unknown.
+    before = [period.end_ms - period.start_ms for period in periods_before if period.requests == 1]
+    during = [period.end_ms - period.start_ms for period in periods_during if period.requests == 1]
     if min(len(before), len(during)) < _MIN_BASELINE_REQUESTS:
         return None
     if median(during) >= median(before) + delay_ms / 2 and median(during) > max(before[1:]):

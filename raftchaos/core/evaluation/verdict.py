@@ -22,13 +22,13 @@ from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     AmountNotReached,
     ContinuedWithoutNodes,
-    DependencyNotUsed,
     FaultFellShort,
     FaultNotReverted,
     FaultTouchedNothing,
     MissingEvidence,
     NoConditionHeld,
     NoNodeMatched,
+    RequestsNotReached,
     StepCutShort,
     StepFailed,
     StepIncomplete,
@@ -153,8 +153,8 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
 
 
 def pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
-    """Return *passed* with this explanation, unless a fault was on a dependency that no judged request uses."""
-    if isinstance(evaluation.reach, DependencyNotUsed):
+    """Return *passed* with this explanation, unless a fault on a dependency reached no judged request."""
+    if isinstance(evaluation.reach, RequestsNotReached):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evaluation.reach)
     return Verdict.PASSED, explanation.extended(evaluation.reach)
 

@@ -29,6 +29,8 @@ class CallSlot(NamedTuple):
     calls: Count
     overlapping: Count
     """The number of those calls that began while the preceding call had no response yet."""
+    affected: Count = 0
+    """The number of calls that a fault picked out in this millisecond. They may have begun earlier."""
 
 
 class CallLog(NamedTuple):

@@ -139,6 +139,27 @@ class DependencyNotUsed(BaseReason, frozen=True):
     """The requests, each as a method and path, or else as the quoted name of its probe or load."""
 
 
+class DependencyUseNotShown(BaseReason, frozen=True):
+    """The judged requests showed no sign of calling a dependency, and a fault on it may have hit only a poller."""
+
+    fault: str
+    step: str
+    proxies: NameSample
+    requests: NameSample
+
+
+class OnlyOtherCallsMatched(BaseReason, frozen=True):
+    """A fault that selects calls, such as writes, affected none of those that the judged requests make."""
+
+    fault: str
+    step: str
+    proxies: NameSample
+    requests: NameSample
+
+
+RequestsNotReached = DependencyNotUsed | DependencyUseNotShown | OnlyOtherCallsMatched
+"""Any reason why a fault that affected some traffic says nothing about the judged requests."""
+
 MissingEvidence = (
     NoNodeMatched
     | NoConditionHeld
@@ -146,7 +167,7 @@ MissingEvidence = (
     | StepCutShort
     | FaultFellShort
     | FaultTouchedNothing
-    | DependencyNotUsed
+    | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""
 
@@ -254,7 +275,7 @@ class DependencyUseUnknown(BaseReason, frozen=True):
     requests: NameSample
 
 
-Reach = DependencyNotUsed | DependencyUsedBySome | DependencyUseUnknown
+Reach = RequestsNotReached | DependencyUsedBySome | DependencyUseUnknown
 """Any reason about requests that a fault missed, or may have missed."""
 
 

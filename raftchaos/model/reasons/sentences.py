@@ -561,6 +561,12 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:
             return f"the step {_quoted(step)} was cut short: {_run_reason(run_reason, plain)}"
         case execution.DependencyNotUsed(fault, step, proxies, requests):
             return f"{_dependency_not_used(requests, proxies)}, so {fault} of the step {_quoted(step)} proved nothing"
+        case execution.DependencyUseNotShown(fault, step, proxies, requests):
+            doubt = f"{fault} of the step {_quoted(step)} may have affected only background calls"
+            return f"{_names(requests)} showed no sign of using {_names(proxies)}, so {doubt}"
+        case execution.OnlyOtherCallsMatched(fault, step, proxies, requests):
+            other_calls = f"only background calls to {_names(proxies)}, and no call of {_names(requests)}"
+            return f"{fault} of the step {_quoted(step)} affected {other_calls}"
         case execution.FaultFellShort(fault, step, node, shortfall, sources):
             detail = f": {sources}" if sources else ""
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {node}{detail}"

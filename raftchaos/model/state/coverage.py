@@ -84,9 +84,10 @@ NOT_MATCHED_COUNTERS: Final = frozenset(
 _MEASUREMENT_SUFFIXES: Final = ("bytes", "_ms", "Ms", "_total")
 """The endings of the names of sizes, durations and other totals. Plug-ins use them to name their measurements."""
 
-_TRAFFIC_MEASUREMENTS: Final = frozenset(
-    {"bursts", "calls", "commands", "ends", "messages", "participants", "pieces", "requests", "responses", "statements"}
-)
+CALL_COUNTERS: Final = frozenset({"calls", "commands", "requests", "responses", "statements"})
+"""The measurements of faults that affect individual calls to a dependency, as opposed to connections or bytes."""
+
+_TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {"bursts", "ends", "messages", "participants", "pieces"}
 _CONNECTION_MEASUREMENTS: Final = frozenset(
     {"closed", "closed_before", "connections", "cut_at_end", "refused", "tls_ended", "tls_refused"}
 )
@@ -110,6 +111,12 @@ def miss_cause(counter: str) -> MissCause | None:
     if counter == TOUCHED_COUNTER or counter in NOT_MATCHED_COUNTERS or is_measurement:
         return None
     return _CAUSE_BY_COUNTER.get(counter, MissCause.OTHER)
+
+
+def has_selected_calls(effect: Mapping[str, int]) -> bool:
+    """Return whether a fault affected nothing but individual calls, and left others alone that did not match."""
+    affected_calls = sum(effect.get(counter, 0) for counter in CALL_COUNTERS)
+    return effect.get(UNMATCHED_COUNTER, 0) > 0 and affected_calls >= effect.get(TOUCHED_COUNTER, 0)
 
 
 class Miss(Record, frozen=True):

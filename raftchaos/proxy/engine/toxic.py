@@ -29,7 +29,7 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.state.coverage import UNMATCHED_COUNTER
+from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.hash_random import draw
@@ -84,7 +84,7 @@ class EffectCounters:
     other counter is a miss, unless `raftchaos.model.state.coverage` declares it to be something else.
     """
 
-    __slots__ = ("_counts", "connections_seen", "delays")
+    __slots__ = ("_counts", "connections_seen", "delays", "on_call_affected")
 
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
@@ -92,6 +92,8 @@ class EffectCounters:
         """The number of connections seen. If all counters are 0, `report` adds it to show that there was traffic."""
         self.delays = LogHistogram()
         """The injected delays in milliseconds. When the fault is injected, a shared histogram replaces this one."""
+        self.on_call_affected: Callable[[], None] = lambda: None
+        """Called whenever the fault affects an individual call. It is set when the fault is injected."""
 
     def add_delay(self, seconds: float, counter: str = "") -> None:
         """Record a delay. If `counter` is given, also increment that counter and `touched`."""
@@ -101,6 +103,8 @@ class EffectCounters:
         if counter:
             counts["touched"] += 1
             counts[counter] += 1
+            if counter in CALL_COUNTERS:
+                self.on_call_affected()
 
     def add(self, name: str, amount: float = 1) -> None:
         """Add `amount` to a counter."""
@@ -110,6 +114,8 @@ class EffectCounters:
         """Add `amount` to a counter and to `touched`. Use this for traffic that the fault has affected."""
         self._counts["touched"] += amount
         self._counts[name] += amount
+        if name in CALL_COUNTERS:
+            self.on_call_affected()
 
     def report(self) -> dict[str, int]:
         """Return all counters, rounded to integers."""

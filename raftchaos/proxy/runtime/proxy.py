@@ -186,6 +186,8 @@ class ProxyServer:
         """Replace the active faults, also on the connections that are already open."""
         new_faults = [fault for fault in faults if fault not in self.faults]
         self._count_passthrough(new_faults, len(self._passthrough_tasks))
+        for fault in faults:
+            fault.effect.on_call_affected = self._record_affected_call
         self.faults = faults = [*self._builtin_faults, *faults]
         now = self.now()
         if any(isinstance(fault, Blackhole) for fault in faults):
@@ -331,6 +333,10 @@ class ProxyServer:
         if connections:
             for fault in faults:
                 fault.effect.add(MissCause.PINNED_CERTIFICATE, connections)
+
+    def _record_affected_call(self) -> None:
+        """Record that a fault has just affected a call through this proxy."""
+        self.stats.calls.record_affected(self.now())
 
     def _refusing_faults(self) -> list[ConnectionRefused]:
         return [fault for fault in self.faults if isinstance(fault, ConnectionRefused) and fault.refuses_all]

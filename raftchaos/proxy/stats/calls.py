@@ -24,23 +24,30 @@ Some messages never get a response, and some protocols have several calls in pro
 class CallCounter:
     """The calls through one proxy since the last `CallLog`, by millisecond on the boot clock."""
 
-    __slots__ = ("calls", "latest_unanswered", "overlapping")
+    __slots__ = ("affected", "calls", "latest_unanswered", "overlapping")
 
     def __init__(self) -> None:
         self.calls: defaultdict[int, int] = defaultdict(int)
         self.overlapping: defaultdict[int, int] = defaultdict(int)
         """The calls that began while the preceding call had no response yet."""
+        self.affected: defaultdict[int, int] = defaultdict(int)
+        """The calls that a fault affected individually, by the time at which it did so."""
         self.latest_unanswered: CallDetector | None = None
         """The connection of the latest call, until that call gets a response."""
+
+    def record_affected(self, now: float) -> None:
+        """Record that a fault has affected a call."""
+        self.affected[int(now * 1000)] += 1
 
     def take_slots(self, start_ms: int) -> list[CallSlot]:
         """Return the calls with their times relative to `start_ms`, and reset the counts."""
         slots = [
-            CallSlot(max(0, at_ms - start_ms), calls, self.overlapping.get(at_ms, 0))
-            for at_ms, calls in self.calls.items()
+            CallSlot(max(0, at_ms - start_ms), self.calls[at_ms], self.overlapping[at_ms], self.affected[at_ms])
+            for at_ms in sorted({*self.calls, *self.affected})
         ]
         self.calls.clear()
         self.overlapping.clear()
+        self.affected.clear()
         return slots
 
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, is_used_jointly
+from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, joint_use
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.state.dependency_calls import DependencyUse
 
@@ -137,7 +137,7 @@ def test_pages_that_are_always_requested_together_use_the_dependency_jointly() -
     assert [attribution.use for attribution in attribute_calls(series, sources, (0, END_MS), 1).values()] == [
         UNKNOWN
     ] * 2
-    assert is_used_jointly(series, sources.values(), (0, END_MS), 1)
+    assert joint_use(series, sources.values(), (0, END_MS), 1).use is USED
 
 
 def test_parallel_calls_are_not_sequential() -> None:

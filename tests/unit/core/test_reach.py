@@ -13,7 +13,13 @@ from raftchaos.core.evaluation.samples import CallTimings
 from raftchaos.core.stats.call_log import CallLog, CallSlot, RequestPeriod
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.reasons.base import NameSample
-from raftchaos.model.reasons.execution import DependencyNotUsed, DependencyUsedBySome, DependencyUseUnknown
+from raftchaos.model.reasons.execution import (
+    DependencyNotUsed,
+    DependencyUsedBySome,
+    DependencyUseNotShown,
+    DependencyUseUnknown,
+    OnlyOtherCallsMatched,
+)
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.runs import Run, RunId, RunStatus
@@ -25,6 +31,7 @@ END_MS = 130_000
 REQUEST_STARTS_MS = range(FIRST_REQUEST_MS, END_MS - 1000, 950)
 POLLS_MS = range(80_500, END_MS, 3000)
 PAGE = {"name": "page", "type": "http", "parameters": {"url": "http://127.0.0.1:8080/issues?token=secret"}}
+SELECTIVE_EFFECT = {"touched": 7, "statements": 7, "unmatched": 20}
 LEDGER = {"name": "orders", "url": "redis://127.0.0.1:6379/0", "requestsPerSecond": 1, "ledger": {}}
 
 
@@ -36,11 +43,11 @@ class Experiment:
         spec = {"targetNodes": {"names": ["n2"]}, "steadyState": [PAGE], "steps": [step], **spec}
         header = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "reach"}}
         driver = StateMachineDriver(0)
-        driver.add_node("n1", ())
-        driver.add_node("n2", ("db", "db-1"))
+        driver.add_node("n1", ("db",))
+        driver.add_node("n2", ("db", "db-1", "cache"))
         driver.accept("t", parse_submission({**header, "spec": spec}, "test"))
         self.task = driver.state.tasks["t"]
-        self._nodes = driver.state.nodes
+        self.nodes = driver.state.nodes
         self.evaluator = ReachEvaluator(self.task.orchestration)
 
     def report_requests(self, source: int = 0, offset_ms: int = 0, delay_ms: int = 0) -> None:
@@ -57,10 +64,21 @@ class Experiment:
         log = CallLog(0, END_MS, {proxy: slots})
         self.evaluator.on_timings("n2", CallTimings(log, {}), travel_ms=1 + clock_lag_ms)
 
-    def evaluate(self) -> ReachResult:
+    def report_selected_calls(self, affected_ms: Iterable[int]) -> None:
+        """Report the calls of the requests and of a poller, and the times at which the fault affected a call."""
+        slots = [CallSlot(at_ms, 1, 0) for at_ms in [*calls_of_requests(), *POLLS_MS]]
+        slots += [CallSlot(at_ms, 0, 0, affected=1) for at_ms in affected_ms if at_ms > FAULT_MS]
+        self.evaluator.on_timings("n2", CallTimings(CallLog(0, END_MS, {"db": slots}), {}), travel_ms=1)
+
+    def change_leader(self, stored: ReachResult) -> None:
+        """Store a result with the task, and discard all timing data."""
+        self.task = replace(self.task, evaluation=Evaluation(**stored._asdict()))
+        self.evaluator = ReachEvaluator(self.task.orchestration)
+
+    def evaluate(self, *effects: dict[str, int]) -> ReachResult:
         """Return the result after the fault."""
         run = Run(RunId("t", 1, 0, "n2", 1), RunStatus.SUCCEEDED, "n2", active_ms=FAULT_MS, ended_ms=END_MS)
-        return self.evaluator.evaluate(self.task, [run], self._nodes)
+        return self.evaluator.evaluate(self.task, [replace(run, effects=effects)], self.nodes)
 
 
 def calls_of_requests() -> list[int]:
@@ -143,8 +161,86 @@ def test_a_new_leader_that_lacks_data_keeps_the_stored_result() -> None:
     experiment.report_requests()
     experiment.report_calls(POLLS_MS)
     stored = experiment.evaluate()
-    experiment.task = replace(experiment.task, evaluation=Evaluation(**stored._asdict()))
-    experiment.evaluator = ReachEvaluator(experiment.task.orchestration)
+    experiment.change_leader(stored)
     experiment.report_requests()
     experiment.report_calls(None)
     assert experiment.evaluate() == stored
+
+
+def test_a_new_leader_keeps_what_only_the_absence_of_a_delay_had_shown() -> None:
+    experiment = Experiment("latency")
+    experiment.report_requests()
+    experiment.report_calls(None)
+    experiment.change_leader(experiment.evaluate())
+    experiment.evaluator.on_timings("n1", CallTimings(None, {0: [RequestPeriod(END_MS, END_MS + 10)]}), travel_ms=1)
+    experiment.report_calls(None)
+    assert isinstance(experiment.evaluate().reach, DependencyNotUsed)
+
+
+def test_a_fault_on_writes_that_hits_only_a_poller_misses_a_page_that_reads() -> None:
+    experiment = Experiment("http_error")
+    experiment.report_requests()
+    experiment.report_selected_calls(POLLS_MS)
+    stored = experiment.evaluate(SELECTIVE_EFFECT)
+    assert isinstance(stored.reach, OnlyOtherCallsMatched)
+
+    experiment.change_leader(stored)
+    experiment.report_requests()
+    experiment.report_calls(None)
+    assert experiment.evaluate(SELECTIVE_EFFECT) == stored
+
+
+@pytest.mark.parametrize("write_every", [1, 4])
+def test_a_fault_on_writes_reaches_a_page_that_writes(write_every: int) -> None:
+    experiment = Experiment("http_error")
+    experiment.report_requests()
+    experiment.report_selected_calls([*POLLS_MS, *calls_of_requests()[::write_every]])
+    assert experiment.evaluate(SELECTIVE_EFFECT).reach is None
+
+
+def test_calls_through_a_node_without_the_fault_do_not_count() -> None:
+    experiment = Experiment()
+    experiment.report_requests()
+    experiment.report_calls(POLLS_MS)
+    log = CallLog(0, END_MS, {"db": [CallSlot(at_ms, 1, 0) for at_ms in calls_of_requests()]})
+    experiment.evaluator.on_timings("n1", CallTimings(log, {}), travel_ms=1)
+    assert isinstance(experiment.evaluate().reach, DependencyNotUsed)
+
+
+def test_pages_that_are_always_requested_together_are_found_not_to_use_a_dependency() -> None:
+    experiment = Experiment(steadyState=[PAGE, {**PAGE, "name": "other"}])
+    experiment.report_requests()
+    experiment.report_requests(source=1, offset_ms=2)
+    experiment.report_calls(POLLS_MS)
+    assert isinstance(experiment.evaluate().reach, DependencyNotUsed)
+
+
+def test_a_delay_by_another_dependency_does_not_show_a_use() -> None:
+    faults = [{"type": "latency", "parameters": {"proxy": proxy}} for proxy in ("db", "cache")]
+    experiment = Experiment(steps=[{"name": "one", "durationSeconds": 20, "faults": faults}])
+    experiment.report_requests(delay_ms=100)
+    experiment.report_calls(calls_of_requests())
+    experiment.report_calls(POLLS_MS, proxy="cache")
+    reach = experiment.evaluate().reach
+    assert isinstance(reach, DependencyNotUsed)
+    assert reach.proxies.first == ("cache",)
+
+
+def test_a_delay_is_compared_with_the_time_before_any_step() -> None:
+    steps = [{"name": name, "scenario": "latency", "parameters": {"proxy": "db"}} for name in ("one", "two")]
+    experiment = Experiment(steps=[{**step, "durationSeconds": 10} for step in steps])
+    experiment.report_requests(delay_ms=100)
+    experiment.report_calls(None)
+    first = Run(RunId("t", 1, 0, "n2", 1), RunStatus.SUCCEEDED, "n2", active_ms=FAULT_MS, ended_ms=END_MS - 6000)
+    second = replace(first, id=first.id._replace(step=1), active_ms=first.ended_ms, ended_ms=END_MS)
+    assert experiment.evaluator.evaluate(experiment.task, [first, second], experiment.nodes).reach is None
+
+
+@pytest.mark.parametrize(("poll_interval_ms", "expected"), [(3000, DependencyUseNotShown), (7, DependencyUseUnknown)])
+def test_only_a_busy_background_excuses_an_unknown_use(poll_interval_ms: int, expected: type) -> None:
+    experiment = Experiment()
+    too_few_requests = [RequestPeriod(start_ms, start_ms + 10) for start_ms in REQUEST_STARTS_MS[6:]]
+    after_fault = RequestPeriod(END_MS + 100, END_MS + 110)
+    experiment.evaluator.on_timings("n1", CallTimings(None, {0: [*too_few_requests, after_fault]}), travel_ms=1)
+    experiment.report_calls(range(POLLS_MS.start, END_MS, poll_interval_ms))
+    assert isinstance(experiment.evaluate().reach, expected)

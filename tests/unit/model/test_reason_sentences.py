@@ -322,6 +322,14 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         execution.DependencyNotUsed("latency", "one", DB, NameSample(("GET /",), 1)),
         "GET / does not use db, so latency of the step 'one' proved nothing",
     ),
+    (
+        execution.DependencyUseNotShown("reset_peer", "one", DB, NameSample(("GET /",), 1)),
+        "GET / showed no sign of using db, so reset_peer of the step 'one' may have affected only background calls",
+    ),
+    (
+        execution.OnlyOtherCallsMatched("redis_error", "one", DB, NameSample(("GET /",), 1)),
+        "redis_error of the step 'one' affected only background calls to db, and no call of GET /",
+    ),
     (execution.DependencyUsedBySome(DB, NameSample(("GET /", "'cart'"), 2)), "GET /, 'cart' do not use db"),
     (
         execution.DependencyUseUnknown(DB, NameSample(("GET /",), 1)),

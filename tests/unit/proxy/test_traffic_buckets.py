@@ -393,11 +393,30 @@ def test_calls_that_do_not_wait_for_each_other_overlap() -> None:
     first.on_server_data(1.125)
     first.on_client_activity(1.25)
     second.on_client_activity(1.25)
-    assert take_call_log({"db": counter}, 1000, 2000).slots_by_proxy == {"db": [(0, 1, 0), (250, 2, 1)]}
+    assert take_call_log({"db": counter}, 1000, 2000).slots_by_proxy == {"db": [(0, 1, 0, 0), (250, 2, 1, 0)]}
 
 
 def test_calls_that_do_not_fit_into_a_bucket_are_marked_as_missing() -> None:
     counters = {name: CallCounter() for name in ("busy", "quiet")}
     counters["busy"].calls.update(dict.fromkeys(range(MAX_SLOTS), 1))
     counters["quiet"].calls[5] = 1
-    assert take_call_log(counters, 0, 2000).slots_by_proxy == {"busy": None, "quiet": [(5, 1, 0)]}
+    assert take_call_log(counters, 0, 2000).slots_by_proxy == {"busy": None, "quiet": [(5, 1, 0, 0)]}
+
+
+async def test_the_buckets_say_when_a_fault_affected_a_call(world: ProxyProcessDriver) -> None:
+    await world.inject("http_error", match={"path": "/write"})
+    await world.get("/read")
+    sent_ms = int(1000 * SystemClock.boot())
+    await world.get("/write")
+    period_ms = range(sent_ms, int(1000 * SystemClock.boot()) + 1)
+    affected_ms: list[int] = []
+
+    def has_affected_calls() -> bool:
+        for log in (BucketTimings.decode(data).call_log for data in world.process.take_buckets()):
+            assert log is not None
+            for slot in log.slots_by_proxy.get("web") or ():
+                affected_ms.extend([log.start_ms + slot.offset_ms] * slot.affected)
+        return bool(affected_ms)
+
+    await until(has_affected_calls)
+    assert [at_ms in period_ms for at_ms in affected_ms] == [True]
