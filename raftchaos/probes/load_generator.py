@@ -22,6 +22,7 @@ from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
     ProbeFailure,
     ResponseTimeout,
+    SenderLoggingIn,
     SenderOverloaded,
     SenderWithoutLease,
     StoreFailure,
@@ -193,7 +194,12 @@ class LoadGenerator:
     async def _send(self, request_number: int, scheduled_at: float) -> None:
         try:
             if self._needs_preparation:
-                scheduled_at += await self._prepare()
+                waited_seconds = await self._prepare()
+                if waited_seconds > _MAX_SEND_DELAY_SECONDS + 1 / self._load.requests_per_second:
+                    # Later requests have waited too. Sending them all at once could overload the service.
+                    self.unsent_counts[SenderLoggingIn()] += 1
+                    return
+                scheduled_at += waited_seconds
             self._open_requests[request_number] = scheduled_at
             result = await self._measure(request_number, scheduled_at)
         except ProbeUnavailableError as error:

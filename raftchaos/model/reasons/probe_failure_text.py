@@ -190,6 +190,8 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case probe_failures.SenderOverloaded():
             return "this machine was too busy to send the requests in time"
+        case probe_failures.SenderLoggingIn():
+            return "the load was still logging in"
         case probe_failures.SenderWithoutLease():
             return "this node has no lease (permission from the leader to continue)"
         case probe_failures.CaptureFailed():

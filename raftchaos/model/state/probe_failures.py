@@ -579,6 +579,10 @@ class SenderOverloaded(MeasurementFailure, frozen=True, tag="senderOverloaded"):
     """This machine was too busy to send the request when it was due."""
 
 
+class SenderLoggingIn(MeasurementFailure, frozen=True, tag="senderLoggingIn"):
+    """The request was not sent, because the load was still waiting for its login or secrets."""
+
+
 class SenderWithoutLease(MeasurementFailure, frozen=True, tag="senderWithoutLease"):
     """The request was not sent, because this node has no lease (a time-limited permission from the leader)."""
 
@@ -749,6 +753,7 @@ ProbeFailure = (
     | StoreTlsFailed
     | AmbiguousReadStatus
     | SenderOverloaded
+    | SenderLoggingIn
     | SenderWithoutLease
     | CaptureFailed
     | SequenceFailed

@@ -378,7 +378,8 @@ def test_every_url_of_a_probe_or_a_load_is_marked_as_a_destination() -> None:
     urls = [arguments for kind in kinds for arguments in type_arguments(kind) if SECRET_URL in arguments]
     assert len(urls) > 3
     # The path of a request in a sequence is redacted like a URL, but it names no host.
-    assert all(CONNECTS_TO_URL in arguments or arguments == get_args(RequestPath) for arguments in urls)
+    _, _, path_constraint, _ = get_args(RequestPath)
+    assert all(CONNECTS_TO_URL in arguments or path_constraint in arguments for arguments in urls)
 
 
 def test_a_probe_without_a_destination_needs_permission_for_the_node(server: FakeApiServer) -> None:

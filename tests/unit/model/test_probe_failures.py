@@ -203,6 +203,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.StoreRequestFailed(""), "the store returned an error"),
     (probe_failures.StoreTlsFailed(), "TLS failed (check caFile and verify): the store does not support TLS"),
     (probe_failures.SenderOverloaded(), "this machine was too busy to send the requests in time"),
+    (probe_failures.SenderLoggingIn(), "the load was still logging in"),
     (probe_failures.SenderWithoutLease(), "this node has no lease (permission from the leader to continue)"),
     (probe_failures.CaptureFailed("csrf", 200), 'the response (status 200) has no value to capture as "csrf"'),
     (

@@ -24,6 +24,7 @@ from raftchaos.model.state.probe_failures import (
     RedirectChanged,
     ResponseTimeout,
     SecretUnavailable,
+    SenderLoggingIn,
     SequenceFailed,
     TextNotFound,
     UnexpectedStatus,
@@ -283,6 +284,23 @@ async def test_a_load_reports_why_its_login_failed(application: LoginApplication
     runner.assign(LoadAssignment({}, lease_end))
     await until(lambda: not runner.collect_report().results, 60.0)
     assert application.login_attempts == 1
+
+
+async def test_requests_that_fell_due_during_a_login_are_not_sent_in_a_burst(
+    application: LoginApplication, tmp_path: Path
+) -> None:
+    application.login_seconds = 1.0
+    load = load_parameters(url=f"{application.url}/home", login=FORM_LOGIN)
+    results: list[RequestResult] = []
+    generator = LoadGenerator(load, results.append, access=DirectAccess(ProbePolicy(secret_dir=tmp_path), load))
+    stop = asyncio.Event()
+    running = asyncio.create_task(generator.run(stop))
+    try:
+        await until(lambda: results, 60.0)
+    finally:
+        stop.set()
+        await running
+    assert generator.unsent_counts[SenderLoggingIn()] > 0
 
 
 def ledger(application: LoginApplication) -> LoadParameters:

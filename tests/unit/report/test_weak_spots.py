@@ -208,7 +208,7 @@ def test_the_experiment_of_a_weak_spot_has_its_faults_and_watches_customers(numb
     assert exploration is not None
     faults = [exploration.candidates[index] for index in FINDINGS.weak_spots[number - 1].faults]
     (step,) = experiment.steps
-    (probe,) = experiment.steady_state
+    (probe,) = (probe for probe in experiment.steady_state if not probe.is_recovery_check)
     for fault, candidate in zip(step.faults, faults, strict=True):
         assert (fault.type, fault.parameters["proxy"]) == (candidate.type, [candidate.proxy])
         assert candidate.parameters.items() <= fault.parameters.items()
@@ -234,7 +234,9 @@ def test_the_experiment_keeps_the_other_settings_of_the_search() -> None:
     for name in ("load", "environment", "targets", "on_no_targets", "recover_within_seconds", "hooks", "limits"):
         assert getattr(experiment, name) == getattr(search, name), name
     assert experiment.require_approval
-    assert experiment.steady_state[1:] == search.steady_state[1:]
+    *probes, load_check = experiment.steady_state
+    assert load_check.is_recovery_check
+    assert tuple(probes[1:]) == search.steady_state[1:]
     assert ProbePhase.CHAOS not in experiment.steady_state[1].during, (
         "it counts the injected errors, so it could never pass"
     )
