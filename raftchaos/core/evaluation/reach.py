@@ -392,8 +392,8 @@ class ReachEvaluator:
                 may_hide_use |= source.has_write_audit or has_failures or not _has_sparse_background(measured, periods)
             requests_by_use[use].append(source.request)
         dependencies = _dependency_names(injected)
-        unused = NameSample.from_names(requests_by_use[DependencyUse.UNUSED])
-        unknown = NameSample.from_names(requests_by_use[DependencyUse.UNKNOWN])
+        unused = NameSample.from_names(list(dict.fromkeys(requests_by_use[DependencyUse.UNUSED])))
+        unknown = NameSample.from_names(list(dict.fromkeys(requests_by_use[DependencyUse.UNKNOWN])))
         if requests_by_use[DependencyUse.USED]:
             return DependencyUsedBySome(dependencies, unused) if unused.total else None
         if may_hide_use:
