@@ -340,6 +340,12 @@ REGRESSIONS: dict[str, tuple[Situation, *tuple[str, ...]]] = {
         Situation(Service(read_only=10), probes=(), writes=True, ledger=True),
         PASSED,
     ),
+    "the slow responses of one short outage arrive together with later, fast ones": (
+        Situation(
+            Service(under=SLOW), Clients(rate=1, timeout=10), (Probe(LOAD, below=300),), (replace(KILL, returns=3),)
+        ),
+        PASSED,
+    ),
     "a load without an objective works again": (Situation(Service(read_only=10), probes=(), writes=True), OBSERVED),
 }
 OPEN: tuple[str, ...] = ()

@@ -84,6 +84,15 @@ class Measurement(NamedTuple):
         """Whether at least half of the requests were good."""
         return self.bad * 2 <= self.total
 
+    @property
+    def late_failures(self) -> float:
+        """The number of bad requests that may have been pending since an earlier second."""
+        return min(self.bad, self.carried_over)
+
+    def shows_hidden_outage(self, baseline_rate: float) -> bool:
+        """Return whether the late failures are at least half of the usual number of requests per second."""
+        return 0 < baseline_rate <= 2 * self.late_failures
+
 
 class Outage(NamedTuple):
     """A sequence of consecutive measurements that were not served. The default value means no outage."""
@@ -417,33 +426,29 @@ class WindowStats:
         self.bad += measurement.bad
         self.failed += measurement.failed
         self.status_change = self.status_change.plus(measurement.status_change)
-        late_failures = min(measurement.bad, measurement.carried_over)
         if not measurement.is_pending:
-            self._update_hidden_outage(late_failures)
-        self._update_recent(measurement, late_failures)
+            self._update_hidden_outage(measurement)
+        self._update_recent(measurement)
         if measurement.bad:
             self.last_bad_ms = measurement.begin_ms
         if any(recent.bad for recent in self._recent):
             self._update_bursts(measurement)
 
-    def _update_hidden_outage(self, late_failures: float) -> None:
-        """Extend or end the current hidden outage.
-
-        `late_failures` is the number of bad requests that may have been pending since an earlier second. The outage
-        continues if this is at least half of the usual number of requests per second.
-        """
-        if 0 < self.baseline_rate <= 2 * late_failures:
-            self._hidden_outage_ms += 1000 * min(late_failures, max(1, self.baseline_rate)) / self.baseline_rate
+    def _update_hidden_outage(self, measurement: Measurement) -> None:
+        """Extend or end the current hidden outage."""
+        if measurement.shows_hidden_outage(self.baseline_rate):
+            late_failures = min(measurement.late_failures, max(1, self.baseline_rate))
+            self._hidden_outage_ms += 1000 * late_failures / self.baseline_rate
         else:
             self._hidden_outage_ms = 0
         self.longest_hidden_outage_ms = max(self.longest_hidden_outage_ms, self._hidden_outage_ms)
 
-    def _update_recent(self, measurement: Measurement, late_failures: float) -> None:
+    def _update_recent(self, measurement: Measurement) -> None:
         """Update `_recent`, which holds the measurements that can be in the same burst as this one."""
         # Many requests that hung may end in the same second. Count only as many of them toward a burst as would usually
         # arrive during the burst.
         burst_capacity = (self._burst_ms / 1000 + _BURST_ALLOWANCE_SECONDS) * self.total / (self.measurements + 1)
-        excess = max(0.0, late_failures - burst_capacity)
+        excess = max(0.0, measurement.late_failures - burst_capacity)
         # If the probe moved between nodes, a new leader may receive the first node's samples after the second node's.
         while self._recent and self._recent[-1].begin_ms > measurement.begin_ms:
             self._recent.pop()
@@ -462,7 +467,8 @@ class WindowStats:
             bad_indexes = [index for index, measurement in enumerate(burst) if measurement.bad]
             span = burst[bad_indexes[0] : bad_indexes[-1] + 1] if bad_indexes else []
             self._worst_burst_span = sum(measurement.total for measurement in span)
-        self._worst_uninterrupted_burst = max(self._worst_uninterrupted_burst, _longest_error_sequence(burst))
+        error_sequence = _longest_error_sequence(burst, self.baseline_rate)
+        self._worst_uninterrupted_burst = max(self._worst_uninterrupted_burst, error_sequence)
         if latest.bad:
             # A burst may begin in the middle of a second, and then includes only parts of its first and last seconds.
             # Together, these two parts have no more requests than one whole second.
@@ -471,8 +477,11 @@ class WindowStats:
             self.widest_burst = max(self.widest_burst, (bad + first_second_bad, total + first_second_bad))
 
 
-def _longest_error_sequence(measurements: Iterable[Measurement]) -> tuple[float, float]:
-    """Return the (bad, total) requests of the worst outage, including the partly served seconds at both its ends."""
+def _longest_error_sequence(measurements: Iterable[Measurement], baseline_rate: float) -> tuple[float, float]:
+    """Return the (bad, total) requests of the worst outage, including the partly served seconds at both its ends.
+
+    Good requests do not interrupt a hidden outage, because they were sent after the bad ones that they end with.
+    """
     worst = (0.0, 0.0)
     bad = 0.0
     total = 0.0
@@ -481,7 +490,7 @@ def _longest_error_sequence(measurements: Iterable[Measurement]) -> tuple[float,
             bad += measurement.bad
             total += measurement.total
             worst = max(worst, (bad, total))
-        if measurement.total and measurement.is_served:
+        if measurement.total and measurement.is_served and not measurement.shows_hidden_outage(baseline_rate):
             bad = measurement.bad
             total = measurement.total if measurement.bad else 0.0
     return worst
