@@ -98,7 +98,8 @@ dependency. raftchaos therefore measures how many calls one request of each `htt
 through each proxy of the target nodes. A *call* is one round trip: a request, a query, or a pipeline of commands.
 The calls that begin while a request is in progress are compared with the *background* calls between the requests and
 before the experiment.
-To keep out of step with pollers, each interval of a probe is shortened at random by up to a tenth.
+To keep out of step with pollers, each interval of a probe is shortened at random by up to a tenth, and the
+intervals of a load vary by 6% around their average.
 
 If the service survived, the measurement decides the verdict:
 
@@ -107,9 +108,11 @@ If the service survived, the measurement decides the verdict:
 - If no request calls it, the task is *inconclusive*: "GET /api/issues does not use redis".
 - If a fault selects calls, as `match` and read-only errors do, and it affected only background calls, the task is
   *inconclusive* too.
-- If the measurement cannot tell and no request failed under the fault, the task is *inconclusive* too, provided that
-  most requests coincide with no background call. With a busier or unknown background it has *passed*, and
-  the verdict says that this could not be measured, unless a fault that delays every call has delayed no request.
+- If the measurement cannot tell and no request failed under the fault, the task is *inconclusive* too. Use a longer
+  step, or requests that leave some time between them.
+- If not even the background could be measured, because the requests left no idle time or the timing data is missing,
+  the task has *passed* and the verdict says that the use could not be measured. It is *inconclusive*, however, if a
+  fault that delays every call has delayed no request.
 
 There are three exceptions:
 

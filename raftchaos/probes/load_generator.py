@@ -1,4 +1,4 @@
-"""An open-loop load generator: sends requests at a constant rate, whether or not the service responds.
+"""An open-loop load generator: sends requests at a constant average rate, whether or not the service responds.
 
 A *load* is such a stream of requests. Each request is sent at its scheduled time, and its latency is measured from that
 time. A service that stalls therefore appears slow for every request that was due during the stall, not just for one.
@@ -18,6 +18,7 @@ from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
 from raftchaos.address import parse_address
+from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
     ProbeFailure,
@@ -161,7 +162,7 @@ class LoadGenerator:
         started_at = loop.time()
         request_number = 0
         while True:
-            scheduled_at = started_at + request_number / rate
+            scheduled_at = started_at + request_due_seconds(request_number, rate)
             await asyncio.sleep(scheduled_at - loop.time())
             delay = loop.time() - scheduled_at
             if delay > _MAX_SEND_DELAY_SECONDS:

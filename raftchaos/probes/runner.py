@@ -17,7 +17,7 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from raftchaos.clock import SystemClock
-from raftchaos.core.evaluation.check_schedule import CheckSchedule
+from raftchaos.core.evaluation.check_schedule import MAX_JITTER_SHARE, CheckSchedule
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.probes import probe_type
 from raftchaos.model.state.probe_failures import (
@@ -57,11 +57,6 @@ _MAX_WAKEUP_DELAY_SECONDS: Final = 0.5
 """The maximum delay between the expiry of a timeout and the moment at which this process notices it.
 
 After a longer delay, the timeout is attributed to a lack of CPU time on this machine, not to the service.
-"""
-_JITTER_SHARE: Final = 0.1
-"""Each interval is shortened at random by up to this share.
-
-Checks would otherwise stay in step with periodic work of the service, whose calls would be mistaken for theirs.
 """
 
 
@@ -109,7 +104,7 @@ class ProbeRunner:
                     prober.response_checker.baseline = self._baselines.get(key)
                 started_at = time.monotonic()
                 result = await run_probe_once(key, probe, prober)
-                jitter_share = random.uniform(0, _JITTER_SHARE)
+                jitter_share = random.uniform(0, MAX_JITTER_SHARE)
                 is_extra = schedule.on_check(started_at, time.monotonic(), result.failure, jitter_share)
                 self._on_result(replace(result, is_extra=is_extra))
                 await asyncio.sleep(schedule.next_check_at - time.monotonic())

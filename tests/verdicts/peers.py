@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from itertools import count
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from raftchaos.agent.proxy_manager import ProxyUsageTracker
 from raftchaos.agent.sample_reporter import SampleReporter
-from raftchaos.core.evaluation.check_schedule import CheckSchedule
+from raftchaos.core.evaluation.check_schedule import MAX_JITTER_SHARE, CheckSchedule
+from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.core.evaluation.samples import HostLoad, SampleAck, SampleBatch
 from raftchaos.core.fsm.commands import UpdateProxies
 from raftchaos.core.ports.analyst_report import AnalystReport
@@ -108,7 +110,8 @@ class Peer:
         def on_response(response: Response) -> int:
             failure = self._probe_failure(probe, response)
             started_at = (response.begin - first_check_ms) / 1000
-            is_extra = schedule.on_check(started_at, (response.end - first_check_ms) / 1000, failure)
+            jitter_share = self._cluster.jitter_rng.uniform(0, MAX_JITTER_SHARE) if self._cluster.has_jitter else 0
+            is_extra = schedule.on_check(started_at, (response.end - first_check_ms) / 1000, failure, jitter_share)
             self._report_check(key, response, failure, is_extra=is_extra)
             return first_check_ms + round(1000 * schedule.next_check_at)
 
@@ -147,9 +150,13 @@ class Peer:
             self._reporter.on_write_audit(key, status)
 
     def _load_requests(self, load: ResolvedLoad) -> RequestStream:
-        caller = Caller(int(1000 * load.parameters.timeout_seconds), int(1000 / load.parameters.requests_per_second))
-        caller = caller._replace(writes=load.name == WRITES)
-        return RequestStream(self._cluster.service_state, [caller], self._cluster.now_ms + 71, self._cluster.rng)
+        first_request_ms = self._cluster.now_ms + 71
+        rate = load.parameters.requests_per_second
+        later_starts = (first_request_ms + round(1000 * request_due_seconds(number, rate)) for number in count(1))
+        caller = Caller(int(1000 * load.parameters.timeout_seconds), int(1000 / rate), writes=load.name == WRITES)
+        if self._cluster.has_jitter:
+            caller = caller._replace(starts=later_starts)
+        return RequestStream(self._cluster.service_state, [caller], first_request_ms, self._cluster.rng)
 
     def advance(self, now: int) -> None:
         """Simulate the tick that ends at `now`."""

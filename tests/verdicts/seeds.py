@@ -48,11 +48,11 @@ def outcome_of(truth: Truth, seed: int = 0, cpu: float = 0) -> Outcome:
     return Outcome(seed, expected_verdicts(truth), truth.verdict, truth.explanation, cpu)
 
 
-def evaluate_seed(seed: int, leader_killed: str = "") -> Outcome | None:
+def evaluate_seed(seed: int, leader_killed: str = "", *, has_jitter: bool = True) -> Outcome | None:
     """Simulate and evaluate a seed. Return None if raftchaos refuses the generated experiment."""
     began = time.process_time()
     try:
-        truth = simulate(generate_situation(seed, leader_killed), seed)
+        truth = simulate(generate_situation(seed, leader_killed), seed, has_jitter=has_jitter)
     except InvalidDocument:
         return None
     return outcome_of(truth, seed, time.process_time() - began)

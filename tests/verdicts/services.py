@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from heapq import heappop, heappush
 from math import ceil
@@ -191,6 +191,8 @@ class Caller(NamedTuple):
     """Whether the requests are writes."""
     schedule: Callable[[Response], int] | None = None
     """A function that takes each response and returns the time of the next request, instead of `every` and `pause`."""
+    starts: Iterator[int] | None = None
+    """The times of the requests after the first, instead of `every`, for a caller that does not wait."""
 
 
 class Response(NamedTuple):
@@ -236,7 +238,8 @@ class RequestStream:
             if self._service_state.service.needs_dependency:
                 self._service_state.call_dependency(request.begin + 1)
             if not caller.waits and request.retries == caller.retries:
-                heappush(self._due, request._replace(begin=request.begin + caller.every))
+                next_begin = next(caller.starts) if caller.starts else request.begin + caller.every
+                heappush(self._due, request._replace(begin=next_begin))
             self._complete_or_keep(request, self._respond(request, now), now, ended)
         return ended
 

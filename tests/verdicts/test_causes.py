@@ -15,6 +15,7 @@ from tests.verdicts.play import simulate
 from tests.verdicts.services import DOWN, ERRORS, HANGS, SLOW, Service
 from tests.verdicts.situations import (
     DURING,
+    HTTP,
     LEADER_MOVES,
     LOAD,
     PROBING_NODE,
@@ -102,3 +103,13 @@ def test_an_overload_is_no_excuse_for_what_the_fault_did(name: str) -> None:
 
 def test_a_resilient_service_passes_on_a_busy_machine() -> None:
     assert simulate(Situation(HEAVY, overload=ALWAYS_BUSY)).verdict == PASSED
+
+
+@pytest.mark.parametrize("source", [HTTP, LOAD])
+@pytest.mark.parametrize("polls_per_second", [1, 7, 100])
+@pytest.mark.parametrize(("needs_dependency", "verdict"), [(False, INCONCLUSIVE), (True, PASSED)])
+def test_a_poller_neither_fakes_nor_hides_the_use_of_a_dependency(
+    source: str, polls_per_second: int, needs_dependency: bool, verdict: str
+) -> None:
+    service = Service(needs_dependency=needs_dependency, polls_per_second=polls_per_second)
+    assert simulate(Situation(service, probes=(Probe(source),))).verdict == verdict

@@ -17,27 +17,27 @@ known_bug = pytest.mark.xfail(strict=True, reason="the product judges it wrongly
 @pytest.mark.parametrize("name", [pytest.param(name, marks=known_bug if name in OPEN else ()) for name in REGRESSIONS])
 def test_a_regression_case_gets_a_right_verdict(name: str) -> None:
     situation, *verdicts = REGRESSIONS[name]
-    truth = simulate(situation)
+    truth = simulate(situation, has_jitter=False)
     assert truth.verdict in verdicts, truth.reason
 
 
 @pytest.mark.parametrize("name", REGRESSIONS)
 def test_the_oracle_agrees_with_a_regression_case(name: str) -> None:
     situation, *verdicts = REGRESSIONS[name]
-    assert expected_verdicts(simulate(situation)).verdicts == set(verdicts)
+    assert expected_verdicts(simulate(situation, has_jitter=False)).verdicts == set(verdicts)
 
 
 @pytest.mark.parametrize("name", SEED_REGRESSIONS)
 def test_a_regression_seed_gets_a_right_verdict(name: str) -> None:
     seed, truth = SEED_REGRESSIONS[name]
-    outcome = evaluate_seed(seed)
+    outcome = evaluate_seed(seed, has_jitter=False)
     assert outcome is not None
     assert outcome.expectation.truth.startswith(truth), "the seed draws another situation now"
     assert not outcome.wrong, outcome.reason
 
 
 def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
-    outcome = evaluate_seed(9607644)
+    outcome = evaluate_seed(9607644, has_jitter=False)
     assert outcome is not None
     (missing,) = reasons_of_type(outcome.explanation, AnswersMissing)
     assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)

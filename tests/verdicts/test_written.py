@@ -120,7 +120,7 @@ def test_a_step_follows_a_kill_in_time_on_each_node() -> None:
 
 
 def test_an_answer_under_two_steps_is_counted_once() -> None:
-    truth = simulate(Situation(steps=(LONG, LATER), together=True))
+    truth = simulate(Situation(steps=(LONG, LATER), together=True), has_jitter=False)
     assert_reason(truth.explanation, FaultsSurvived, is_traffic=False, total=60, wrong=0)
 
 
@@ -133,7 +133,8 @@ def test_an_outage_after_parallel_steps_is_not_attributed_to_the_kill_among_them
 
 def test_a_throughput_objective_detects_outages_and_counts_real_requests() -> None:
     healthy = CustomSituation(clients=Clients(rate=20), probes=(Probe(LOAD),), expect={"requestsPerSecondAbove": 4})
-    assert_reason(simulate(healthy).explanation, FaultsSurvived, is_traffic=True, total=580, wrong=0)
+    truth = simulate(healthy)
+    assert_reason(truth.explanation, FaultsSurvived, is_traffic=True, total=581, wrong=0)
     assert simulate(replace(healthy, service=Service(under=DOWN, begins=10, lasts=8))).verdict == FAILED
 
 

@@ -14,6 +14,7 @@ strings.
 The main modules, in the order in which data flows:
 
 - `check_schedule`: when a probe checks the service.
+- `load_schedule`: when a load sends its requests.
 - `samples` and `traffic`: what the nodes send, and how requests are counted per second.
 - `status_baseline`: which redirects and client errors in the traffic through a proxy count as failures.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.

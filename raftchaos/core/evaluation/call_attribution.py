@@ -9,14 +9,17 @@ Time in which no source was active is *idle*, and a *control* is a stretch of id
 the sources leave too little idle time, the *quiet* time before their first request is used too.
 
 - A source *uses* the dependency if its isolated windows contain significantly more calls than the controls. The test
-  compares ranks, so it assumes nothing about the background, which may be regular or come in bursts. All windows count,
-  because a cache may hide the dependency at first, and a fallback is called only during a fault.
+  compares ranks, so it assumes nothing about the background, which may be regular or come in bursts. If there are few
+  controls, the means can decide too. All windows count, because a cache may hide the dependency at first, and a
+  fallback is called only during a fault.
 - A source *does not use* it if, in addition, its windows rule out one call per request. Windows during a fault cannot
   show that by themselves, because a fault can stop the calls.
 - Otherwise the use is unknown.
 
 A poller with the same period as a source can fall into every window. A placebo test detects this: it repeats the
-comparison with the windows moved back into the quiet time, in which no request was sent.
+comparison with the windows moved back into the quiet time, in which no request was sent. Without enough quiet
+time, as when one experiment follows another, the later windows must confirm the result: probes and loads keep changing
+their phase, so a poller does not stay in step with them for long.
 
 All times are in milliseconds.
 """
@@ -26,7 +29,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import accumulate, pairwise
-from math import ceil, comb, log, sqrt
+from math import ceil, comb, floor, log, sqrt
 from statistics import median, median_low, pvariance
 from typing import Final, NamedTuple
 
@@ -49,11 +52,17 @@ _MIN_VARIANCE: Final = 0.1
 
 _MIN_WINDOWS: Final = 3
 """The number of windows without a fault that it takes to say that a dependency is not used."""
+_MIN_WINDOWS_FOR_MEAN: Final = 20
+"""With fewer windows, their mean is too far from being normally distributed to show a use."""
 _MIN_CONTROLS: Final = 4
 """With fewer controls, the background counts as unknown."""
 _MAX_WINDOWS: Final = 100
 _MAX_CONTROLS: Final = 1_000
-_CONTROL_LENGTH_RATIO: Final = 1.25
+_GOLDEN_RATIO: Final = (1 + sqrt(5)) / 2
+"""The fractional parts of its multiples are evenly spread, and have no period."""
+_MAX_BACKGROUND_GROWTH: Final = 2
+"""If the background later grows by more than this factor, a poller may have been hiding in the first windows."""
+_CONTROL_LENGTH_RATIO: Final = 1.1
 """The length of a control is rounded up to a power of this number, so that windows can share their controls."""
 _MAX_SHARED_TIME: Final = 0.1
 """The share of an isolated window in which other sources may be active. Calls in that time are not counted."""
@@ -268,8 +277,29 @@ class _Comparison:
         if not (controls and window.calls):
             return 1.0
         # A control is a little longer than the window. The median corrects for that without being misled by bursts.
+        # Rounding up would add a call to every window of a regular background.
         missing_calls = median_low(controls) * (1 - window.length_ms / control_ms)
-        return 1 - bisect_left(controls, round(window.calls + missing_calls)) / len(controls)
+        return 1 - bisect_left(controls, window.calls + floor(missing_calls)) / len(controls)
+
+    def exceeds_background(self) -> bool:
+        """Return whether the mean shows about one call per request or more, and its confidence interval excludes zero.
+
+        This needs fewer controls than the rank test, which matters if slow requests leave little idle time.
+        """
+        if len(self.windows) < _MIN_WINDOWS_FOR_MEAN or not self.has_controls:
+            return False
+        excess_calls = [window.calls - self.idle.calls_per_ms * window.length_ms for window in self.windows]
+        # A burst of background calls may have fallen into a window, and into no control.
+        variance = max(pvariance(excess_calls), pvariance(self._typical_controls))
+        return round(self.calls_per_request) >= 1 and self.calls_per_request > self._uncertainty(variance)
+
+    def _uncertainty(self, variance: float) -> float:
+        """Return the half-width of the confidence interval for the calls per request, given the variance per window."""
+        # Even a perfectly regular background varies by one call, depending on where a window begins.
+        variance = max(variance, _MIN_VARIANCE)
+        error_per_window = sqrt(variance / len(self.windows) + variance / len(self._typical_controls))
+        requests_per_window = sum(window.requests for window in self.windows) / len(self.windows)
+        return _STANDARD_ERRORS * error_per_window / requests_per_window
 
     def lacks_calls(self) -> bool:
         """Return whether the windows rule out one call per request, and the background can explain their calls."""
@@ -289,11 +319,7 @@ class _Comparison:
         """
         if len(self.windows) < _MIN_WINDOWS or not (self.has_controls and self.idle.calls):
             return False
-        # Even a perfectly regular background varies by one call, depending on where a window begins.
-        variance = max(pvariance(self._typical_controls), _MIN_VARIANCE)
-        error_per_window = sqrt(variance / len(self.windows) + variance / len(self._typical_controls))
-        requests_per_window = sum(window.requests for window in self.windows) / len(self.windows)
-        uncertainty = _STANDARD_ERRORS * error_per_window / requests_per_window
+        uncertainty = self._uncertainty(pvariance(self._typical_controls))
         if precisely and self.calls_per_request + uncertainty >= 1:
             return False
         return abs(self.calls_per_request) <= uncertainty
@@ -358,12 +384,15 @@ class _Analysis:
         overall = _Comparison(self._isolated_windows(source.periods, self._series.observed), self._all_gaps)
 
         # A poller may miss the gaps between a few requests by chance, but it cannot hide in the quiet time.
-        if max(baseline.p_value(), with_quiet.p_value()) <= _ALPHA:
+        is_baseline_significant = max(baseline.p_value(), with_quiet.p_value()) <= _ALPHA
+        if is_baseline_significant and not self._may_hide_poller(baseline, overall, source.interval_ms):
             return self._used_unless_periodic(_without_warm_up(baseline), good_periods, source.interval_ms)
         overall_p_value = overall.p_value()
-        if overall_p_value <= _ALPHA or self._has_all_calls(overall):
+        if overall_p_value <= _ALPHA or overall.exceeds_background() or self._has_all_calls(overall):
             measured = baseline if baseline.has_controls and baseline.calls_per_request > 0 else overall
             return self._used_unless_periodic(measured, good_periods, source.interval_ms)
+        if is_baseline_significant:
+            return Attribution(DependencyUse.UNKNOWN, None, 1000 * overall.idle.calls_per_ms)
         background_rate = 1000 * idle.calls_per_ms if idle.length_ms else None
         # If even the faults did not change the number of calls, all windows can be used for a more precise estimate.
         unchanged = _Comparison(overall.windows, idle)
@@ -371,6 +400,11 @@ class _Analysis:
         if overall_p_value > _DOUBT_ALPHA and (baseline.lacks_calls() or is_unchanged):
             return Attribution(DependencyUse.UNUSED, 0.0, background_rate)
         return Attribution(DependencyUse.UNKNOWN, None, background_rate)
+
+    def _may_hide_poller(self, baseline: _Comparison, overall: _Comparison, interval_ms: float) -> bool:
+        """Return whether the quiet time is too short for a placebo test, and later gaps have many more calls."""
+        has_quiet_time = _total_ms(self._quiet) >= len(baseline.windows) * interval_ms
+        return not has_quiet_time and overall.idle.calls_per_ms > _MAX_BACKGROUND_GROWTH * baseline.idle.calls_per_ms
 
     def _has_all_calls(self, overall: _Comparison) -> bool:
         """Return whether the windows have calls, and much longer idle time has none. A cache with rare misses does."""
@@ -382,23 +416,33 @@ class _Analysis:
         self, measured: _Comparison, periods: Sequence[RequestPeriod], interval_ms: float
     ) -> Attribution:
         """Return the attribution of calls that coincide with requests, less those that a poller in step explains."""
-        placebo = self._placebo(periods, interval_ms)
+        placebo, placebo_periods = self._placebo(periods, interval_ms)
         if placebo.p_value() > _PLACEBO_ALPHA:
             calls_per_request = max(measured.calls_per_request, 0.0)
             background_rate = 1000 * measured.idle.calls_per_ms
             return Attribution(DependencyUse.USED, calls_per_request, background_rate, measured.is_sequential())
         background_rate = 1000 * _IdleTime(self._series, self._quiet).calls_per_ms
-        calls_per_request = measured.calls_per_request - placebo.calls_per_request
+        # Only the requests that the placebo repeats have the same phase, and so meet the poller equally often.
+        paired = _Comparison(self._isolated_windows(placebo_periods, self._series.observed), placebo.idle)
+        if not paired.windows:
+            return Attribution(DependencyUse.UNKNOWN, None, background_rate)
+        calls_per_request = paired.calls_per_request - placebo.calls_per_request
         if round(calls_per_request) == 0:
             return Attribution(DependencyUse.UNUSED, 0.0, background_rate)
         if calls_per_request < 0:
             return Attribution(DependencyUse.UNKNOWN, None, background_rate)
         return Attribution(DependencyUse.USED, calls_per_request, background_rate)
 
-    def _placebo(self, periods: Sequence[RequestPeriod], interval_ms: float) -> _Comparison:
-        """Return the comparison for the periods, moved back by a whole number of intervals into the quiet time."""
+    def _placebo(self, periods: Sequence[RequestPeriod], interval_ms: float) -> tuple[_Comparison, list[RequestPeriod]]:
+        """Move the periods back by a whole number of intervals into the quiet time.
+
+        Returns:
+            The comparison for the moved periods, and the original periods that were moved into the quiet time.
+        """
         moved = []
+        originals = []
         if periods and self._quiet:
+            quiet_from_ms, _ = self._quiet[0]
             _, quiet_until_ms = self._quiet[-1]
             last_end_ms = max(period.end_ms for period in periods)
             shift_ms = round(ceil((last_end_ms - quiet_until_ms) / interval_ms) * interval_ms)
@@ -406,15 +450,15 @@ class _Analysis:
                 period._replace(start_ms=period.start_ms - shift_ms, end_ms=period.end_ms - shift_ms)
                 for period in periods
             ]
+            originals = [period for period in periods if period.end_ms - shift_ms > quiet_from_ms]
         gaps = _without(self._quiet, merge_intervals((period.start_ms, period.end_ms) for period in moved))
-        return _Comparison(self._isolated_windows(moved, self._quiet), _IdleTime(self._series, gaps))
+        return _Comparison(self._isolated_windows(moved, self._quiet), _IdleTime(self._series, gaps)), originals
 
     def _isolated_windows(self, periods: Sequence[RequestPeriod], observed: Sequence[Interval]) -> list[_Window]:
         """Return up to `_MAX_WINDOWS` windows that are isolated and lie completely in the observed time."""
         candidates = [window for period in merge_periods(periods) for window in _split(period)]
-        stride = ceil(len(candidates) / _MAX_WINDOWS) or 1
         windows = []
-        for interval, requests in candidates[::stride]:
+        for interval, requests in _spread_sample(candidates):
             if _within(observed, interval) != [interval]:
                 continue
             exclusive = _without([interval], _within(self._shared, interval))
@@ -430,6 +474,12 @@ def _without_warm_up(baseline: _Comparison) -> _Comparison:
     """Leave out the first window if the others have calls too. A first request also logs in and fills caches."""
     later = _Comparison(baseline.windows[1:], baseline.idle)
     return later if later.windows and later.calls_per_request > 0 else baseline
+
+
+def _spread_sample(candidates: Sequence[tuple[Interval, float]]) -> list[tuple[Interval, float]]:
+    """Return up to `_MAX_WINDOWS` of the candidates in their order. A fixed stride could be in step with a poller."""
+    indexes = sorted(range(len(candidates)), key=lambda index: index * _GOLDEN_RATIO % 1)
+    return [candidates[index] for index in sorted(indexes[:_MAX_WINDOWS])]
 
 
 def _split(period: RequestPeriod) -> list[tuple[Interval, float]]:

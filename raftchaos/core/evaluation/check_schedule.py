@@ -28,6 +28,11 @@ from raftchaos.model.state.resolved import ResolvedProbe
 
 MAX_CHECKS_PER_INTERVAL: Final = 5
 """The highest number of checks in one interval, including the regular one."""
+MAX_JITTER_SHARE: Final = 0.1
+"""Each interval is shortened at random by up to this share.
+
+Checks would otherwise stay in step with periodic work of the service, whose calls would be mistaken for theirs.
+"""
 
 _EXTRA_CHECKS_SECONDS: Final = 30.0
 """For how long extra checks continue after the latest failure."""

@@ -59,8 +59,6 @@ _MAX_ANALYZED_PROXIES: Final = 12
 """This limits the time for which the analysis occupies the leader."""
 _MAX_STORED_SLOTS: Final = 300_000
 """This limits the leader's memory and time if many nodes report calls. Further calls count as unobserved."""
-_MAX_SPARSE_BACKGROUND_CALLS: Final = 0.5
-"""With fewer background calls in the time of one request, most requests coincide with none."""
 _MIN_BASELINE_REQUESTS: Final = 3
 """With fewer requests before the first fault, the calls are measured after the last fault instead."""
 _MIN_VISIBLE_DELAY_MS: Final = 100
@@ -219,10 +217,12 @@ class ReachEvaluator:
         An earlier result in `task.evaluation` is kept where the data no longer decides, as after the loss of a node.
         """
         stored = ReachResult(task.evaluation.dependency_calls, task.evaluation.reach)
-        if not (self._periods and self._logs_by_node) or (stored.dependency_calls and stored.reach is None):
+        if not self._sources or (stored.dependency_calls and stored.reach is None):
             return stored
         active_runs = [run for run in runs if run.active_ms]
         faults = list(_injected_faults(task, active_runs, nodes))
+        if not (self._periods and self._logs_by_node):
+            return stored if stored.reach else ReachResult(reach=self._reach_without_data(task, faults))
         faulted_proxies = [proxy for injected in faults for proxy in injected.proxies]
         fault_free = self._fault_free_period(active_runs)
         calls = self._measure(task, nodes, faulted_proxies, fault_free)
@@ -370,6 +370,13 @@ class ReachEvaluator:
 
     # ---- Comparing with the faults
 
+    def _reach_without_data(self, task: Task, faults: Sequence[_InjectedFault]) -> DependencyUseUnknown | None:
+        """Return what there is to say if no timing data has arrived, or None if the verdict would not depend on it."""
+        requests = [source.request for source in self._sources.values() if source.is_judged]
+        if not (faults and requests) or _judges_other_traffic(task.orchestration):
+            return None
+        return DependencyUseUnknown(_dependency_names(faults[0]), NameSample.from_names(requests))
+
     def _reach_of(self, injected: _InjectedFault, calls: _CallsBySourceAndProxy, first_fault_ms: int) -> Reach | None:
         """Return what there is to say about a fault's reach, or None if it reached every judged source."""
         requests_by_use: dict[DependencyUse, list[str]] = {use: [] for use in DependencyUse}
@@ -389,7 +396,7 @@ class ReachEvaluator:
                 use = DependencyUse.UNUSED
             if use is DependencyUse.UNKNOWN:
                 has_failures = any(period.failed for period in during)
-                may_hide_use |= source.has_write_audit or has_failures or not _has_sparse_background(measured, periods)
+                may_hide_use |= source.has_write_audit or has_failures or not _has_measured_background(measured)
             requests_by_use[use].append(source.request)
         dependencies = _dependency_names(injected)
         unused = NameSample.from_names(list(dict.fromkeys(requests_by_use[DependencyUse.UNUSED])))
@@ -454,17 +461,9 @@ def _periods_during(runs: Sequence[Run], periods: Iterable[RequestPeriod]) -> li
     ]
 
 
-def _has_sparse_background(measured: Sequence[StoredDependencyCalls], periods: Sequence[RequestPeriod]) -> bool:
-    """Return whether there are background calls, but so few that most requests coincide with none.
-
-    The calls of a request stand out from such a background. A busier one can hide them. It usually comes from other
-    clients, so requiring a measurement would keep a service that is in use from ever passing.
-    """
-    rates = [calls.background_calls_per_second for calls in measured]
-    if None in rates or not periods:
-        return False
-    request_seconds = median(period.end_ms - period.start_ms for period in periods) / 1000
-    return 0 < sum(filter(None, rates)) * request_seconds < _MAX_SPARSE_BACKGROUND_CALLS
+def _has_measured_background(measured: Sequence[StoredDependencyCalls]) -> bool:
+    """Return whether background calls were measured, which could be all that a fault affected."""
+    return any(calls.background_calls_per_second for calls in measured)
 
 
 def _proxies_of(fault: ResolvedFault, task: Task, nodes: Mapping[str, Node]) -> list[str]:

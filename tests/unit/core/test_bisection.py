@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.core.evaluation.bisection import Bracket, bracket_of, max_stages_run, next_stage
-from raftchaos.model.reasons.execution import BreakingPoint
+from raftchaos.model.reasons.base import NameSample
+from raftchaos.model.reasons.execution import BreakingPoint, DependencyUseUnknown
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.steady_state import FaultsSurvived, MultiStepExposure
 from raftchaos.model.state.resolved import StepStage
@@ -74,8 +75,9 @@ def test_a_breach_ends_the_stage_and_not_the_task() -> None:
         longest_outage_ms=pytest.approx(5800, abs=51),
         tolerated_outage_seconds=5,
     )
+    no_timings = DependencyUseUnknown(NameSample(("web",), 1), NameSample(("'answers'",), 1))
     assert result.explanation == Explanation.of(
-        None, BreakingPoint("slow", "latencyMs", survives=80, breaks=100), summary
+        None, BreakingPoint("slow", "latencyMs", survives=80, breaks=100), summary, no_timings
     )
     broke = [run for run in result.runs if run.reason == "broke"]
     assert {run.id.step for run in broke} == {4, 6}

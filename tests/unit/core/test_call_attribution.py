@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, joint_use
+from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.state.dependency_calls import DependencyUse
 
@@ -113,6 +114,29 @@ def test_a_poller_that_falls_into_every_request_is_recognized_from_the_time_befo
     (with_calls,) = measure(Random(1), [Page(400, calls=2)], in_step)
     assert without_calls.use is UNUSED
     assert (with_calls.use, with_calls.calls_per_request) == (USED, pytest.approx(2, abs=0.5))
+
+
+@pytest.mark.parametrize("duration_ms", range(20, 40))
+def test_a_regular_background_is_not_attributed_whatever_the_length_of_the_windows(duration_ms: int) -> None:
+    (page,) = measure(Random(1), [Page(duration_ms, calls=0)], range(0, END_MS, 10), quiet_ms=0)
+    assert page.use is not USED
+
+
+def test_without_quiet_time_a_poller_is_not_taken_for_a_page_that_begins_in_step_with_it() -> None:
+    in_step = range(FIRST_REQUEST_MS + 10, END_MS, 1000)
+    results = Counter(measure(Random(seed), [Page(300, calls=0)], in_step, quiet_ms=0)[0].use for seed in SEEDS)
+    assert results[USED] == 0
+
+
+@pytest.mark.parametrize("polls_per_second", [1, 2, 10])
+@pytest.mark.parametrize("calls", [0, 1])
+def test_a_load_does_not_stay_in_step_with_a_poller(polls_per_second: int, calls: int) -> None:
+    starts_ms = [round(1000 * request_due_seconds(number, 10)) for number in range(400)]
+    requests = [RequestPeriod(start_ms, start_ms + 20) for start_ms in starts_ms]
+    times_ms = [*range(10, 40_000, 1000 // polls_per_second), *Page(20, calls).call_times(requests)]
+    series = CallSeries([(at_ms, 1, 0) for at_ms in times_ms], [(0, 40_000)])
+    (load,) = attribute_calls(series, {0: Source(requests, 100)}, (0, 7_000), 1).values()
+    assert load.use is (USED if calls else UNUSED)
 
 
 def test_each_page_gets_its_own_figure() -> None:

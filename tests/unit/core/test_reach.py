@@ -236,11 +236,17 @@ def test_a_delay_is_compared_with_the_time_before_any_step() -> None:
     assert experiment.evaluator.evaluate(experiment.task, [first, second], experiment.nodes).reach is None
 
 
-@pytest.mark.parametrize(("poll_interval_ms", "expected"), [(3000, DependencyUseNotShown), (7, DependencyUseUnknown)])
-def test_only_a_busy_background_excuses_an_unknown_use(poll_interval_ms: int, expected: type) -> None:
+def test_missing_timing_data_is_reported() -> None:
+    assert Experiment().evaluate().reach == DependencyUseUnknown(
+        NameSample(("db",), 1), NameSample(("GET /issues",), 1)
+    )
+
+
+@pytest.mark.parametrize("poll_interval_ms", [3000, 7])
+def test_an_unknown_use_prevents_a_pass_however_busy_the_background_is(poll_interval_ms: int) -> None:
     experiment = Experiment()
     too_few_requests = [RequestPeriod(start_ms, start_ms + 10) for start_ms in REQUEST_STARTS_MS[6:]]
     after_fault = RequestPeriod(END_MS + 100, END_MS + 110)
     experiment.evaluator.on_timings("n1", CallTimings(None, {0: [*too_few_requests, after_fault]}), travel_ms=1)
     experiment.report_calls(range(POLLS_MS.start, END_MS, poll_interval_ms))
-    assert isinstance(experiment.evaluate().reach, expected)
+    assert isinstance(experiment.evaluate().reach, DependencyUseNotShown)

@@ -15,6 +15,7 @@ from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.core.evaluation.samples import ClientTrafficSource, TaskSample
 from raftchaos.core.fsm.commands import CancelTask, Command, Halt, PauseTask
 from raftchaos.model.reasons.base import BaseReason, NameSample
+from raftchaos.model.reasons.execution import DependencyUseUnknown
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import (
     NoAnswerInTime,
@@ -93,7 +94,11 @@ def test_a_service_that_survives_its_fault_passes_after_a_baseline_and_a_recover
     assert driver.now_ms - START_MS >= 7000, "half of a service may be dead, so that every second answer is good"
     result = driver.finish("t")
     assert (result.status, result.verdict) == ("completed", "passed")
-    assert result.explanation == Explanation.of(None, FaultsSurvived(slowed("web", 10), "answers", False, 19, 0, 0, 5))
+    assert result.explanation == Explanation.of(
+        None,
+        FaultsSurvived(slowed("web", 10), "answers", False, 19, 0, 0, 5),
+        DependencyUseUnknown(NameSample(("web",), 1), NameSample(("'answers'",), 1)),  # The driver sends no timings.
+    )
     assert result.evaluation.recovered_ms == 0
     assert result.ended_ms - START_MS == pytest.approx((7.5 + 10 + CONFIRMATION_SECONDS) * 1000, abs=1000)
     (probe_summary,) = result.evaluation.probes

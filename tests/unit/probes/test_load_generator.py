@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import math
 import socket
 import ssl
@@ -16,6 +15,7 @@ import pytest
 from aiohttp import web
 
 from raftchaos import limits
+from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
     AddressForbidden,
@@ -114,12 +114,18 @@ async def test_a_stall_shows_in_each_request_that_was_due_meanwhile(service: Ser
     slow = [result.latency_seconds for result in load.results if result.latency_seconds > 0.2]
     assert len(slow) > 20
     assert max(slow) > 0.9
-    intervals = [
-        later - due for due, later in itertools.pairwise(sorted(result.scheduled_at for result in load.results))
+    due_times = sorted(result.scheduled_at for result in load.results)
+    # A busy machine may skip requests, even the first ones.
+    schedule = [
+        request_due_seconds(number, 100) for number in range(len(due_times) + load.generator.unsent_counts.total())
     ]
-    assert all(interval * 100 == pytest.approx(round(interval * 100)) for interval in intervals), (
-        "they are due at an even rate"
-    )
+    assert any(
+        all(
+            any(math.isclose(due_at - due_times[0] + first, planned, abs_tol=1e-6) for planned in schedule)
+            for due_at in due_times
+        )
+        for first in schedule
+    ), "the stall does not move the schedule"
 
 
 async def test_a_service_that_dies_shows_as_failures(service: Service) -> None:
