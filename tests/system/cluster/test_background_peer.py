@@ -109,8 +109,8 @@ def test_a_service_that_bypasses_its_proxy_is_reported_before_the_first_fault(la
                 assert (warning in output.partition("slow: shop")[0]) is missing, output
                 hint = f"{warning} {proxy['upstream']}, and probe a page that needs it, then run it again: `{RUN}"
                 assert (hint in output) is missing, output
-                for when in ("before", "during"):
-                    assert re.search(rf"page +{when} the faults +\d+ ms +\d+ ms", output), output
+                for when in ("before", "under faults"):
+                    assert re.search(rf" {when} +\d+ +0 +[\d.]+ ms +[\d.]+ ms", output), output
         with running_server(
             laptop.folder, port, sys.executable, "-c", REDIS_BACKED_SERVICE, str(port), str(database)
         ):  # The service bypasses the proxy again.

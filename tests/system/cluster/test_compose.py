@@ -111,7 +111,7 @@ def test_the_shop_of_the_page_passes_until_it_waits_too_long(compose: Compose) -
     first, *lines, last = shell_commands(read_page("how-to/docker-compose"))
     assert (first, last) == ("cd examples/compose", "docker compose down")
     outputs = [output for line in lines if (output := compose.run_command(line))]
-    assert [re.findall(r"Welcome, customer 1!|verdict \w+", output) for output in outputs] == [
+    assert [re.findall(r"(?m)Welcome, customer 1!|^verdict \w+", output) for output in outputs] == [
         ["Welcome, customer 1!"],
         ["verdict passed"],
         ["verdict failed"],
