@@ -90,7 +90,7 @@ def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     assert failure.verify_error is not None
     assert probe_failure("http", {**trusted, "url": f"{nginx}/loop"}, status=["3xx"]) is None
     failure = probe_failure("http", {**trusted, "url": f"{nginx}/loop"})
-    assert failure == UnexpectedStatus(302, ("2xx",), redirect=f"{nginx}/loop")
+    assert failure == UnexpectedStatus(302, ("2xx",), redirect="localhost/loop")
     assert probe_failure("http", {**trusted, "url": nginx}) == UnexpectedStatus(503, ("2xx",))
 
 

@@ -41,9 +41,9 @@ class EntryResult(msgspec.Struct, frozen=True):
 
     verdict: str
     line: str
-    """The last line of output."""
+    """The line of output with the verdict, or the last line if there is no verdict."""
     before: list[str]
-    """The earlier lines of output."""
+    """The other lines of output."""
     seconds: float
     requests: int
     bad: int
@@ -166,7 +166,7 @@ def _customer_timeout(entry: Entry) -> float:
 
 
 def _run(entry: Entry, folder: Path, document: dict[str, Any], cluster: Cluster) -> tuple[list[str], str, str]:
-    """Run the experiment as a user would, and return the earlier output, the last line and its verdict."""
+    """Run the experiment as a user would, and return the other output, the line with the verdict, and the verdict."""
     file = folder / "experiment.yaml"
     file.write_text(yaml.safe_dump(document))
     command = [sys.executable, "-m", "raftchaos.cli.main", "run", str(file), "--wait"]
@@ -190,8 +190,9 @@ def _run(entry: Entry, folder: Path, document: dict[str, Any], cluster: Cluster)
     follower.join()
     if not lines:
         return [], " ".join(stderr_lines), "refused"
-    tokens = lines[-1].split()
-    return stderr_lines + lines[:-1], lines[-1], tokens[1].rstrip(":") if tokens[0] == "verdict" else lines[-1]
+    line = next((line for line in lines if line.startswith("verdict ")), lines[-1])
+    verdict = line.split()[1].rstrip(":") if line.startswith("verdict ") else line
+    return [other for other in stderr_lines + lines if other != line], line, verdict
 
 
 def _interfere(entry: Entry, cluster: Cluster) -> None:
