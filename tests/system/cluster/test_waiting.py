@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import psutil
+from junitparser import JUnitXml
 
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
@@ -180,5 +181,6 @@ def test_keep_running_leaves_the_task_running(cluster: Cluster, shop: Shop, tmp_
     _, stderr = process.communicate(timeout=60)
     assert process.returncode == 4, stderr
     assert "it continues" in stderr
-    assert not (tmp_path / "report.xml").exists()
+    (suite,) = JUnitXml.fromfile(str(tmp_path / "report.xml"))
+    assert (suite.tests, suite.errors) == (1, 1), "an experiment without a verdict is reported as an error"
     assert active_faults(cluster[peer])
