@@ -18,7 +18,6 @@ import pytest
 import yaml
 
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
-from raftchaos.config import peer_settings, read_config
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.doc_pages import page_section, shell_commands
@@ -118,7 +117,7 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
 
 
 def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(terminal: UserTerminal) -> None:
-    """The commands are those of the documentation, and no file is edited."""
+    """The commands are those of the documentation, and no experiment or application file is edited."""
     commands = shell_commands(page_section(FIRST_STEPS, "Behind a login"))
     assert len(commands) <= MAX_COMMANDS_TO_FIRST_VERDICT
     init, start, run = commands
@@ -129,9 +128,10 @@ def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(termi
         application.dependency = f"127.0.0.1:{dependency.port}"
         terminal.ports["8080"] = str(application.server_port)
         output = terminal.type(init.replace("127.0.0.1:6379", f"redis={application.dependency}"))
-        # With the peer's port among its own, the terminal removes the peer's socket afterward.
-        settings = peer_settings({}, read_config(terminal.folder / "chaos" / "peer.yaml"))
-        terminal.ports["7480"] = settings.listen.rpartition(":")[2]
+        # Other tests that run at the same time expect to find no peer at the default address.
+        peer_file = terminal.folder / "chaos" / "peer.yaml"
+        addresses = {"listen": terminal.here("127.0.0.1:7480"), "raft-listen": terminal.here("127.0.0.1:7481")}
+        peer_file.write_text(yaml.safe_dump(yaml.safe_load(peer_file.read_text()) | addresses))
         terminal.type(start)
         application.dependency = re.findall(r"(\S+) instead of", output)[0]
         (task,) = json.loads(terminal.type(f"{run} -o json", code=1))["tasks"]
