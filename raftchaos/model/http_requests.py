@@ -5,7 +5,7 @@ A request can *capture* a value from its response, and later requests insert tha
 `raftchaos.probes.secret_files`).
 
 Probes and loads declare these fields in their own classes. Both convert them to a `RequestPlan`, which holds the rules
-that involve several fields, and which `raftchaos.probes.http_session` executes.
+that involve several fields, and which `raftchaos.probes.http.session` executes.
 """
 
 from __future__ import annotations

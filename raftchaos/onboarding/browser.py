@@ -16,7 +16,7 @@ from raftchaos.errors import Unreachable
 from raftchaos.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
 from raftchaos.onboarding.recorded import RecordedRequest, origin_of, resolve_link
-from raftchaos.probes.cookies import decode_cookie_value
+from raftchaos.probes.http.cookies import decode_cookie_value
 
 _TIMEOUT_SECONDS: Final = 15.0
 """The time allowed for a response. A development server may first have to compile the page."""

@@ -13,9 +13,7 @@ files and sockets from *helper* processes, through a remote procedure call clien
 - `base` defines `Prober` and `ProbeAccess`, and `runner` runs each prober at its interval.
 - `http`, `tcp`, `prometheus`, `kubernetes` and `local` contain the probers.
 - `service_client` connects to services, and `response` reads their HTTP responses.
-- `response_checks` decides whether a response is good, and `response_shape` compares it with earlier ones.
-- `http_session` logs in for an HTTP probe or load, and `http_sequence` sends its requests one after the other. They use
-  `request_rendering`, `captures`, `cookies` and `redaction`.
+- `http` also has the logins, sequences and response checks that loads and write audits share with the probe.
 - `load_generator` sends one load, `load_runner` manages all loads, and `write_audit` verifies their writes.
 - `access` implements `ProbeAccess`, `broker` sends requests to the helpers, and `broker_helpers` serves the requests.
 - `unprivileged_ops`, `privileged_ops` and `secret_files` contain the operations that the helpers perform.

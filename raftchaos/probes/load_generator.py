@@ -30,9 +30,9 @@ from raftchaos.model.state.probe_failures import (
     TooManyOpenRequests,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.http_sequence import ExpectationCheck
-from raftchaos.probes.http_session import HttpSession
-from raftchaos.probes.response_checks import ResponseChecker, check_latency
+from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.session import HttpSession
 from raftchaos.probes.service_client import (
     DNS_CACHE_SECONDS,
     ServiceClient,

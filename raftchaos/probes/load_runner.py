@@ -24,9 +24,9 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.base import ProbeAccess
+from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
-from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 
 log = logging.getLogger(__name__)

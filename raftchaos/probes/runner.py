@@ -32,7 +32,7 @@ from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbeAccess, ProbePolicy, Prober, ProbeUnavailableError
-from raftchaos.probes.http import HttpProber
+from raftchaos.probes.http.prober import HttpProber
 from raftchaos.probes.ipc import MainProcessChannel, ProbeAssignment, ProbeReport, ProbeResult
 from raftchaos.probes.kubernetes import KubernetesProber
 from raftchaos.probes.local import CommandProber, FileProber, ProcessProber

@@ -47,7 +47,7 @@ from raftchaos.model.state.probe_failures import (
     TunnelRejected,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.redaction import redact_response
+from raftchaos.probes.http.redaction import redact_response
 from raftchaos.probes.response import HttpResponse, read_response
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
 from raftchaos.threads import DedicatedThread

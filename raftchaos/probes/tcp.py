@@ -8,7 +8,7 @@ from raftchaos.address import parse_address
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure
 from raftchaos.probes.base import ProbeAccess, Prober
-from raftchaos.probes.response_checks import check_latency
+from raftchaos.probes.http.response_checks import check_latency
 from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError
 
 

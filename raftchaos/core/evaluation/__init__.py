@@ -16,19 +16,17 @@ The main modules, in the order in which data flows:
 - `check_schedule`: when a probe checks the service.
 - `load_schedule`: when a load sends its requests.
 - `samples` and `traffic`: what the nodes send, and how requests are counted per second.
-- `status_baseline`: which redirects and client errors in the traffic through a proxy count as failures.
+- `baseline`: the responses, statuses and calls to dependencies before the first fault.
 - `windows` and `probe_series`: the fault windows, and the assignment of samples to them.
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
-- `response_baselines`: what good HTTP responses looked like before the first fault.
 - `recovery`: whether the service recovered after the faults.
 - `periodicity`, `confounders` and `overload`: explanations for a breach other than the faults. `confinement` decides
   whether another task could have reached the service.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
 - `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed
   nothing, and `exposure` to summarize them.
-- `reach`: whether the faults on dependencies reached the judged requests. It uses `call_attribution` to tell the calls
-  of those requests from background traffic.
+- `reach`: whether the faults on dependencies reached the judged requests.
 
 `assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
 strength at which a fault breaks a service. `paired_test` confirms that a set of faults found by the automatic search

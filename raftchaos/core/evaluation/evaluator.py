@@ -34,6 +34,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.core.evaluation.assertions import AssertionEvaluator
+from raftchaos.core.evaluation.baseline.responses import BaselineCollector
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
 from raftchaos.core.evaluation.overload import HostLoadHistory, explain_slowness, find_slowness
@@ -47,7 +48,6 @@ from raftchaos.core.evaluation.recovery import (
     evaluate_recovery,
     slowest_probe_seconds,
 )
-from raftchaos.core.evaluation.response_baselines import BaselineCollector
 from raftchaos.core.evaluation.retry_analysis import FaultPeriod
 from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
 from raftchaos.core.evaluation.sequential_test import ALPHA

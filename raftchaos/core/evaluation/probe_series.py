@@ -24,11 +24,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
+from raftchaos.core.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.core.evaluation.check_schedule import is_rate_limited
 from raftchaos.core.evaluation.periodicity import Periodicity, detect_periodicity
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.slo import Objective, SloStatus
-from raftchaos.core.evaluation.status_baseline import StatusBaseline
 from raftchaos.core.evaluation.traffic import StragglerTracker
 from raftchaos.core.evaluation.window_stats import Measurement
 from raftchaos.core.evaluation.windows import FaultWindow, WindowKey

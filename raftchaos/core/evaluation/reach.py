@@ -24,7 +24,13 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos import limits
-from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, joint_use
+from raftchaos.core.evaluation.baseline.call_attribution import (
+    Attribution,
+    CallSeries,
+    Source,
+    attribute_calls,
+    joint_use,
+)
 from raftchaos.core.evaluation.samples import CallTimings
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.stats.active_intervals import Interval, merge_intervals

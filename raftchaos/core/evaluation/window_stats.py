@@ -28,8 +28,8 @@ from collections.abc import Iterable
 from math import sqrt
 from typing import Final, NamedTuple
 
+from raftchaos.core.evaluation.baseline.statuses import NO_STATUS_CHANGE, StatusChange
 from raftchaos.core.evaluation.sequential_test import binomial_tail_bound
-from raftchaos.core.evaluation.status_baseline import NO_STATUS_CHANGE, StatusChange
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.records.record import MAX_INT64
 

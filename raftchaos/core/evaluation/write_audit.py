@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.core.evaluation.response_baselines import RATE_LIMITED_LOAD_TIMEOUT_MS
+from raftchaos.core.evaluation.baseline.responses import RATE_LIMITED_LOAD_TIMEOUT_MS
 from raftchaos.core.stats.write_audit import WriteAuditStatus
 from raftchaos.model.reasons.assertions import (
     DefectiveWrites,

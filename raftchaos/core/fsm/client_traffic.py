@@ -21,8 +21,8 @@ import msgspec
 
 from raftchaos import limits
 from raftchaos.address import is_loopback, is_wildcard, parse_address
+from raftchaos.core.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.core.evaluation.samples import ProbeSample
-from raftchaos.core.evaluation.status_baseline import StatusBaseline
 from raftchaos.core.evaluation.traffic import TrafficProbe
 from raftchaos.core.stats.failure_counts import FailureCounts, merge_failure_counts
 from raftchaos.core.stats.histogram import LogHistogram

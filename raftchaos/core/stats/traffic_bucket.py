@@ -107,7 +107,7 @@ class PendingRequests(NamedTuple):
 class StatusCounts(NamedTuple):
     """The numbers of HTTP responses that are neither successes nor errors, and so may be good or bad.
 
-    `raftchaos.core.evaluation.status_baseline` judges them by how common they were before the first fault.
+    `raftchaos.core.evaluation.baseline.statuses` judges them by how common they were before the first fault.
     """
 
     redirects: _Count = 0

@@ -1,8 +1,8 @@
 """The *shape* of HTTP responses: the properties that all good responses to one request have in common.
 
 The shapes of the responses before an experiment's first fault form its *response baseline*, with which all later
-responses are compared (see `raftchaos.probes.response_checks`). One response has a shape, and merging shapes keeps only
-what they have in common. A baseline can therefore be collected piece by piece, on any number of nodes.
+responses are compared (see `raftchaos.probes.http.response_checks`). One response has a shape, and merging shapes keeps
+only what they have in common. A baseline can therefore be collected piece by piece, on any number of nodes.
 
 Shapes come from a sandboxed process and end up in the replicated log. Their size is therefore bounded, and they contain
 no identifiers, query strings or text of a body.

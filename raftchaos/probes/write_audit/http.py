@@ -23,10 +23,10 @@ from raftchaos.model.probes.base import SecretReference
 from raftchaos.model.spec.write_audit import RECORD_PLACEHOLDER
 from raftchaos.model.state.probe_failures import AmbiguousReadStatus, RequestFailure, SequenceFailed, UnexpectedStatus
 from raftchaos.probes.base import ProbeAccess
-from raftchaos.probes.http_sequence import ExpectationCheck
-from raftchaos.probes.http_session import HttpSession
+from raftchaos.probes.http.response_checks import ResponseChecker, check_response
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.session import HttpSession
 from raftchaos.probes.response import HttpResponse, drain_response
-from raftchaos.probes.response_checks import ResponseChecker, check_response
 from raftchaos.probes.service_client import HttpRequest, fetch_secrets
 from raftchaos.probes.write_audit.store import MAX_CONNECTIONS, Store, StoreOperationError, StoreResponseError
 

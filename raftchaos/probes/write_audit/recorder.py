@@ -38,7 +38,7 @@ from raftchaos.model.state.probe_failures import (
     TooManyWrites,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.response_checks import ResponseChecker
+from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.service_client import connect_failure, request_failure
 from raftchaos.probes.write_audit.http import open_http_stores
 from raftchaos.probes.write_audit.kafka import KafkaStore

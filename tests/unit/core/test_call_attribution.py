@@ -9,7 +9,13 @@ from typing import NamedTuple
 
 import pytest
 
-from raftchaos.core.evaluation.call_attribution import Attribution, CallSeries, Source, attribute_calls, joint_use
+from raftchaos.core.evaluation.baseline.call_attribution import (
+    Attribution,
+    CallSeries,
+    Source,
+    attribute_calls,
+    joint_use,
+)
 from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.state.dependency_calls import DependencyUse

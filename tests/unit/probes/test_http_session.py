@@ -31,10 +31,10 @@ from raftchaos.model.state.probe_failures import (
     is_rate_limited_login,
 )
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
-from raftchaos.probes import http_session
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
-from raftchaos.probes.http import HttpProber
+from raftchaos.probes.http import session as http_session
+from raftchaos.probes.http.prober import HttpProber
 from raftchaos.probes.ipc import LoadAssignment, ProbeResult
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
 from raftchaos.probes.load_runner import LoadRunner

@@ -11,10 +11,10 @@ from multidict import CIMultiDict
 from yarl import URL
 
 from raftchaos.model.http_requests import Capture, RequestPlan, SequenceRequest
-from raftchaos.probes.captures import CapturedValue, capture_value
-from raftchaos.probes.cookies import CookieStore
-from raftchaos.probes.redaction import redact_location
-from raftchaos.probes.request_rendering import RequestRenderer
+from raftchaos.probes.http.captures import CapturedValue, capture_value
+from raftchaos.probes.http.cookies import CookieStore
+from raftchaos.probes.http.redaction import redact_location
+from raftchaos.probes.http.request_rendering import RequestRenderer
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.service_client import HttpRequest
 

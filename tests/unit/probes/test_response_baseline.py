@@ -26,9 +26,9 @@ from raftchaos.model.state.probe_failures import (
 )
 from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
 from raftchaos.probes.base import ProbeUnavailableError
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.response_shape import shape_of
 from raftchaos.probes.response import HttpResponse, read_response
-from raftchaos.probes.response_checks import ResponseChecker
-from raftchaos.probes.response_shape import shape_of
 from raftchaos.records.record import MAX_INT64, pack, unpack
 
 NO_EXPECTATION = ResponseExpected()

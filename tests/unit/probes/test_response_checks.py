@@ -44,7 +44,8 @@ from raftchaos.model.state.probe_failures import (
 )
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
-from raftchaos.probes.http import number_at
+from raftchaos.probes.http.prober import number_at
+from raftchaos.probes.http.response_checks import check_latency, check_response
 from raftchaos.probes.kubernetes import KubernetesProber
 from raftchaos.probes.prometheus import (
     check_values,
@@ -53,7 +54,6 @@ from raftchaos.probes.prometheus import (
     parse_query_values,
 )
 from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.response_checks import check_latency, check_response
 
 
 def http(status: int = 200, body: str = "", *, is_complete: bool = True, **headers: str) -> HttpResponse:

@@ -27,9 +27,9 @@ from raftchaos.model.state.probe_failures import (
 from raftchaos.model.state.resolved import ResolvedLoad
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment
 from raftchaos.probes.load_runner import LoadRunner
-from raftchaos.probes.response_checks import ResponseChecker
 from raftchaos.probes.write_audit import kafka, recorder
 from raftchaos.probes.write_audit.store import StoreResponseError
 from tests.support.documents import resolve_experiment

@@ -12,7 +12,7 @@ from raftchaos.json_paths import find_all
 from raftchaos.model.http_requests import Capture
 from raftchaos.model.state.probe_failures import JsonBodyTooLarge
 from raftchaos.probes.base import ProbeUnavailableError
-from raftchaos.probes.cookies import CookieStore
+from raftchaos.probes.http.cookies import CookieStore
 from raftchaos.probes.response import HttpResponse
 
 CapturedValue = str | int | float | bool

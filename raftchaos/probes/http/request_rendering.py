@@ -15,7 +15,7 @@ from multidict import CIMultiDict
 
 from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY, RequestPlan, SequenceRequest, parse_json_body
 from raftchaos.model.probes.base import SecretReference
-from raftchaos.probes.captures import CapturedValue, as_text
+from raftchaos.probes.http.captures import CapturedValue, as_text
 from raftchaos.probes.service_client import HttpRequest
 
 _FORM_MEDIA_TYPE: Final = "application/x-www-form-urlencoded"

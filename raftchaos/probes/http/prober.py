@@ -9,10 +9,10 @@ from raftchaos.json_paths import find_all
 from raftchaos.model.probes.http import HttpExpected, HttpParameters
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
 from raftchaos.probes.base import ProbeAccess, Prober, call_with_cpu_limit
-from raftchaos.probes.http_sequence import ExpectationCheck
-from raftchaos.probes.http_session import HttpSession, Iteration
+from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.session import HttpSession, Iteration
 from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.service_client import fetch_secrets
 
 

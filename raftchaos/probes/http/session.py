@@ -42,14 +42,14 @@ from raftchaos.model.state.probe_failures import (
     SlowResponse,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
-from raftchaos.probes.http_sequence import (
+from raftchaos.probes.http.response_checks import check_response
+from raftchaos.probes.http.sequence import (
     ClientState,
     ResponseCheck,
     Sender,
     SequenceRun,
 )
 from raftchaos.probes.response import HttpResponse, read_and_drain_response, read_response
-from raftchaos.probes.response_checks import check_response
 from raftchaos.probes.service_client import PROBE_HEADERS, ConnectionReuse, HttpRequest, ResponseReader, ServiceClient
 
 log = logging.getLogger(__name__)

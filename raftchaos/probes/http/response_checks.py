@@ -2,7 +2,7 @@
 
 A response is good if it meets the user's expectations, and resembles the *baseline* in every aspect about which the
 user has said nothing. The baseline is the shape of the good responses before the experiment's first fault (see
-`raftchaos.probes.response_shape`).
+`raftchaos.probes.http.response_shape`).
 
 | aspect                                       | is not compared with the baseline if the user expects |
 |----------------------------------------------|-------------------------------------------------------|
@@ -40,8 +40,8 @@ from raftchaos.model.state.probe_failures import (
     excerpt,
 )
 from raftchaos.model.state.response_shapes import ResponseBaseline, ResponseShape, merge_baselines
-from raftchaos.probes import response_shape
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit, check_text
+from raftchaos.probes.http import response_shape
 from raftchaos.probes.response import HttpResponse
 from raftchaos.safe_regex import Glob
 

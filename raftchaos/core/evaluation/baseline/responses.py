@@ -5,7 +5,7 @@ A *response baseline* describes the good responses to the requests of an HTTP pr
 
 1. The nodes send the shapes of good responses with their samples, and the leader merges them here.
 2. Just before the first fault, the planner writes the result to the replicated log.
-3. The nodes read it from there, and compare every later response with it (`raftchaos.probes.response_checks`).
+3. The nodes read it from there, and compare every later response with it (`raftchaos.probes.http.response_checks`).
 
 A baseline therefore never contains a response under the task's faults, and outlives every process and node.
 """

@@ -1,6 +1,6 @@
 """Sends a sequence of HTTP requests once, and passes cookies and captured values from each response to the next.
 
-A single request is a sequence of length one. `raftchaos.probes.http_session` adds the login.
+A single request is a sequence of length one. `raftchaos.probes.http.session` adds the login.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from urllib.parse import quote
 from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
 from raftchaos.model.state.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit
-from raftchaos.probes.captures import CapturedValue, as_text, capture_value
-from raftchaos.probes.cookies import CookieStore, cookie_values
-from raftchaos.probes.redaction import redact_failure, redact_location, redact_response
-from raftchaos.probes.request_rendering import RequestRenderer
+from raftchaos.probes.http.captures import CapturedValue, as_text, capture_value
+from raftchaos.probes.http.cookies import CookieStore, cookie_values
+from raftchaos.probes.http.redaction import redact_failure, redact_location, redact_response
+from raftchaos.probes.http.request_rendering import RequestRenderer
+from raftchaos.probes.http.response_checks import Expectation, ResponseChecker, check_latency, check_response
 from raftchaos.probes.response import HttpResponse
-from raftchaos.probes.response_checks import Expectation, ResponseChecker, check_latency, check_response
 from raftchaos.probes.service_client import HttpRequest, ServiceUnreachableError
 
 Sender = Callable[[HttpRequest, SequenceRequest], Awaitable[HttpResponse]]
