@@ -8,11 +8,12 @@ from collections.abc import Sequence
 from functools import reduce
 
 import pytest
-from aiohttp import ClientSession, web
+from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from multidict import CIMultiDict
 
 from raftchaos import limits
+from raftchaos.http_client import http_session
 from raftchaos.model.http_requests import BodyExpected, ResponseExpected
 from raftchaos.model.state import response_shapes
 from raftchaos.model.state.probe_failures import (
@@ -199,7 +200,7 @@ async def test_a_compressed_body_that_ends_early_is_a_failure(length: int, failu
 
     async with (
         RawTestServer(respond) as server,
-        ClientSession(auto_decompress=False) as session,
+        http_session(auto_decompress=False) as session,
         session.get(server.make_url("/")) as response,
     ):
         assert compare([data(numbers)], await read_response(response)) == failure
