@@ -106,7 +106,6 @@ def command(
     reason_not_to_start_peer = (
         f"{scheduled_experiments[0].name} has a schedule, which needs a permanent peer" if scheduled_experiments else ""
     )
-    _print_exploration_costs(documents)
     # The peer of the application's project holds the secrets that the application refers to.
     peers = ensure_peer(
         peers, files if application is None else [application], no_start_reason=reason_not_to_start_peer
@@ -195,20 +194,6 @@ def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], pee
         data["looks"] = list(observations.values())
     show(output, data, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
     return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
-
-
-def _print_exploration_costs(documents: Sequence[Document]) -> None:
-    """Warn about the duration and impact of each exploration whose faults affect all requests.
-
-    Call this before submitting any experiment.
-    """
-    if not any(document.data["spec"].get("explore") for document in documents):
-        return
-    from raftchaos.model.explore.sequential import describe_exploration_cost
-    from raftchaos.model.loader import resolve
-
-    for cost in filter(None, map(describe_exploration_cost, resolve(documents))):
-        print_note(f"note: {cost}")
 
 
 async def _save_schedules(

@@ -26,15 +26,14 @@ def command(files: tuple[Path, ...], settings: tuple[str, ...], application: Pat
     Example:
       raftchaos validate experiment.yaml scenarios.yaml
     """
-    from raftchaos.model.explore.sequential import describe_exploration_cost
     from raftchaos.model.loader import resolve
 
     documents = read_documents(files, settings, environment=False, application=application)
-    exploration_costs = [escape(cost) for cost in map(describe_exploration_cost, resolve(documents)) if cost]
+    resolve(documents)  # Raises an error if the documents do not fit together.
     summaries = [
         {"file": document.origin.file, "kind": document.kind, "name": document.name, "valid": True}
         for document in documents
     ]
     lines = (escape(f"{summary['file']}: {summary['kind']} {summary['name']}") for summary in summaries)
     conclusion = "1 document is valid" if len(summaries) == 1 else f"{len(summaries)} documents are valid"
-    show(output, {"documents": summaries}, *lines, *exploration_costs, conclusion)
+    show(output, {"documents": summaries}, *lines, conclusion)

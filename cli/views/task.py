@@ -160,12 +160,8 @@ def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
 
 
 def is_uneventful_exploration(view: TaskView) -> bool:
-    """Return whether the task is an exploration whose runs are not worth showing, because none ended early.
-
-    This is never true of a sequential exploration, which applies one set of faults after another to all requests.
-    """
-    is_nonsequential_exploration = view.exploration is not None and not view.exploration.is_sequential
-    return is_nonsequential_exploration and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
+    """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
+    return view.exploration is not None and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
 
 
 def mode_suffix(view: TaskView | PreviewAnswer) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from raftchaos import limits
 from raftchaos.model.catalog_text import render_field_table
 from raftchaos.model.explore.spec import Explore, ExploreFault
 from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
@@ -399,10 +398,7 @@ spec:
         "requests |\n"
         "| *inconclusive* | anything else; the verdict says what is missing |\n"
         "| *observed* | with `lookOnly` |\n\n"
-        "With `identity: none`, **all requests** get one set of faults after another, as steps: first single faults, "
-        f"then larger sets that contain no weak spot, up to {limits.MAX_STEPS} sets. A set is a weak spot if it breaks "
-        "the steady state. Its faults then end, and the next set begins when the service has recovered. `validate` "
-        "and `run` report in advance how many sets there are and how long they take.",
+        "If your services propagate no header, use a [scan](scan.md) instead.",
         Explore,
         """\
 apiVersion: raftchaos.io/v1

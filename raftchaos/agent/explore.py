@@ -12,8 +12,6 @@ new one from the logged findings.
 On each node, `TrialRelay` sends the reports of the node's proxies to the leader and passes the leader's assignments to
 those proxies. Nothing is acknowledged or resent: a lost report only costs some evidence, and an assignment expires by
 itself.
-
-This module ignores *sequential* explorations, which apply one set of faults after another to all requests.
 """
 
 from __future__ import annotations
@@ -117,7 +115,6 @@ class TrialRelay:
             for run_id, run in state.runs.items()
             if (run.node, run.incarnation, run.status) == (self._peer.name, self._peer.incarnation, RunStatus.ACTIVE)
             and state.tasks[run_id.task].orchestration.explore is not None
-            and not state.tasks[run_id.task].orchestration.is_sequential_exploration
         }
         if runs != self._runs:
             self._runs = runs
@@ -217,7 +214,7 @@ class SearchCoordinator:
         node = state.nodes.get(sender)
         if task is None or node is None or node.incarnation != report.incarnation or sender not in task.targets:
             return
-        if task.orchestration.explore is None or task.orchestration.is_sequential_exploration or not self._acting():
+        if task.orchestration.explore is None or not self._acting():
             return
         # A search only measures durations, so it uses the time since boot. The wall clock may be set back.
         now = self._peer.clock.boot()

@@ -16,7 +16,6 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import asdict, replace
 
 from raftchaos.core.evaluation.verdict import Conclusion
-from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.fsm.task_history import TaskWithRuns
@@ -162,15 +161,6 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
 def _with_exploration(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
     if exploration is None:
         return view
-    if exploration.is_sequential:
-        # A sequential exploration tries one set of faults per step, on certain proxies. On a node without any of those
-        # proxies, the step's run is skipped with the reason `CONDITION_FALSE`. Hide such runs, because that reason
-        # would wrongly suggest that a user's `when` condition was false.
-        steps = tuple(
-            replace(step, runs=tuple(run for run in step.runs if run.reason != run_reasons.CONDITION_FALSE))
-            for step in view.steps
-        )
-        view = replace(view, steps=steps)
     return replace(view, exploration=redact_exploration(exploration), findings=redact_findings(findings))
 
 

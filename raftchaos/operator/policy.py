@@ -102,13 +102,8 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
         and experiment.mode is CoordinationMode.PARALLEL
     ):
         yield "all nodes may have faults at the same time; set spec.safety.maxNodes to limit this"
-    if experiment.is_sequential_exploration:
-        yield (
-            f"all customers get up to {len(experiment.steps)} successive fault sets, "
-            "because spec.explore.identity is none"
-        )
     # With `look_only`, no faults are injected.
-    elif experiment.explore is not None and not experiment.explore.look_only:
+    if experiment.explore is not None and not experiment.explore.look_only:
         if experiment.explore.customers_share == 1:
             yield "all requests at the entry proxy may get faults; set spec.safety.customersPercent to limit this"
         # `everybody` is true for a candidate fault that affects all requests.

@@ -110,12 +110,8 @@ def regression_experiment(report: TaskReport, number: int) -> RegressionExperime
 
 
 def _cautions(exploration: Exploration, spot: WeakSpot) -> Iterator[str]:
-    """Yield remarks on how the generated experiment compares with the search.
-
-    A *sequential* search also injects its faults into all requests, one set of faults at a time.
-    """
-    comparison = "Like" if exploration.is_sequential else "Unlike"
-    yield f"{comparison} the search, this injects the faults into all requests, until the steady state breaks."
+    """Yield remarks on how the generated experiment compares with the search."""
+    yield "Unlike the search, this injects the faults into all requests, until the steady state breaks."
     if spot.endpoints:
         yield f"If few requests go to {spot.endpoints[0]}, send more with `load`."
     if exploration.error_texts:

@@ -13,7 +13,6 @@ settings. The summary of a search contains the confirmed weak spots, warnings, a
   request should get, so services must propagate that header.
 - A proxy's *reach* describes the traffic at that proxy. Its `passing` field says whether the header arrives there.
 - A proxy at which the header cannot arrive needs *global* faults (`Candidate.everybody`), which affect all requests.
-- A *sequential* search uses no header. It applies one set at a time to all requests.
 - A *dry run* (`Exploration.look_only`) only observes the traffic, without any fault.
 """
 
@@ -158,7 +157,7 @@ def _summarize_findings(exploration: Exploration, findings: Findings) -> SearchS
         weak_spots=describe_weak_spots(exploration, findings),
         warnings=(*_strain_notes(exploration, findings), *_unsearched_notes(exploration, findings)),
         others=tuple(_cell_notes(exploration, cells)),
-        risk=risk_statement if has_results and not exploration.is_sequential else "",
+        risk=risk_statement if has_results else "",
     )
 
 
@@ -179,7 +178,7 @@ def search_progress(exploration: Exploration, findings: Findings) -> tuple[float
     """Return the progress of a running search, as a fraction from 0 to 1 and as a line of text."""
     if exploration.look_only:
         return 0.0, f"observing, without any fault: {_count_noun(findings.requests, 'request')} so far"
-    if not (findings.requests or exploration.is_sequential):
+    if not findings.requests:
         return 0.0, f"waiting for requests at the proxy {exploration.entry}"
     cells = _searchable_cells(exploration, findings)
     settled_count = sum(1 for cell in cells if cell.state not in _UNSETTLED_STATES)
@@ -407,8 +406,6 @@ def _cell_notes(exploration: Exploration, cells: Sequence[FaultSetResult]) -> It
         )
         if global_proxies := sorted({candidate.proxy for candidate in exploration.candidates if candidate.everybody}):
             text += f"; every request counts as passing through {format_names(global_proxies)}"
-        if exploration.is_sequential:
-            text = f"{_count_sets(held)}: the steady state held while each was applied to all requests"
         yield SearchNote(NoteKind.HELD, "held", text)
     for cause, (explanation, advice) in _UNDECIDED_TEXTS.items():
         if undecided := [cell for cell in cells if cell.state is FaultSetState.UNDECIDED and cell.doubt is cause]:

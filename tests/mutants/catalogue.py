@@ -767,7 +767,7 @@ MUTANTS = (
     Mutant("an experiment without a hypothesis cannot pass", "core.evaluation.verdict:_verdict", "BEFORE", JUDGED),
     Mutant(
         "a fault on a dependency that no probe uses cannot pass",
-        "core.evaluation.verdict:pass_if_reached",
+        "core.evaluation.verdict:_pass_if_reached",
         "RequestsNotReached",
         "verdicts",
     ),

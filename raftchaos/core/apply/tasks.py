@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.evaluation.verdict import conclude, first_failure
-from raftchaos.core.explore.sequential import findings_of, record_evaluated_set
 from raftchaos.core.explore.verdict import conclude_search
 from raftchaos.core.fsm import commands, results, run_reasons, task_summary
 from raftchaos.core.fsm.progress import Progress
@@ -272,13 +271,6 @@ def record_step_evaluation(transaction: Transaction, command: commands.RecordSte
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, or has no such step")
     should_stop_runs = command.survival is Survival.BROKE and steps[command.step].stage is not None
     runs = transaction.runs_of(task.id)
-    # In a search for faults that break the service, each step tries one `fault_set`.
-    if steps[command.step].fault_set:
-        runs = [run for run in runs if run.id.step == command.step and run.survival is None]
-        task, command = record_evaluated_set(task, runs, command)
-        # `needs_recovery` means that the service is unhealthy and its users are affected. Revert the faults in that
-        # case, even if they might not be the cause.
-        should_stop_runs = should_stop_runs or (command.needs_recovery and any(run.live for run in runs))
     for run in runs:
         if (run.id.iteration, run.id.step) == (command.iteration, command.step) and command.node in ("", run.id.node):
             is_complete = (
@@ -434,11 +426,6 @@ def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> N
 def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
     """Move a task whose runs have all ended to the history, and return its final status."""
     progress = Progress(task, transaction.runs_of(task.id))
-    # A sequential exploration tries one set of faults after another. It may be canceled or halted before the leader has
-    # recorded its last findings, so compute them here.
-    if task.orchestration.is_sequential_exploration:
-        task = replace(task, exploration_progress=replace(task.exploration_progress, findings=findings_of(progress)))
-        progress = Progress(task, progress.runs)
     conclusion = (
         conclude(progress, evaluation) if task.orchestration.explore is None else conclude_search(progress, evaluation)
     )

@@ -159,10 +159,6 @@ class Evaluator:
         """Return the shapes of the good HTTP responses so far, or None if there are none."""
         return None
 
-    def failed_requests(self, task: Task) -> int:
-        """Return the highest number of bad requests that any probe has counted since the task was submitted."""
-        return 0
-
     def evaluate(self, task: Task) -> Evaluation:
         """Return the evaluation that is stored with the task."""
         return Evaluation()
@@ -529,9 +525,6 @@ class SteadyStateEvaluator(Evaluator):
 
     def response_baselines(self, task: Task) -> TaskBaselines | None:
         return self._monitor_for(task).baselines.baselines()
-
-    def failed_requests(self, task: Task) -> int:
-        return max((series.bad for series in self._monitor_for(task).probe_series), default=0)
 
     def evaluate(self, task: Task) -> Evaluation:
         """Return the evaluation that is stored with the task.

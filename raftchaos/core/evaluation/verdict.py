@@ -149,10 +149,10 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
     else:
         explanation = Explanation.of(None, evaluation.fault_summary, errors_outside_faults(evaluation.probes))
-    return pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
+    return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
 
 
-def pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
+def _pass_if_reached(evaluation: Evaluation, explanation: Explanation) -> tuple[Verdict, Explanation]:
     """Return *passed* with this explanation, unless a fault on a dependency reached no judged request."""
     if isinstance(evaluation.reach, RequestsNotReached):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evaluation.reach)
@@ -168,7 +168,7 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
     """
     for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
         if assertion.kind is AssertionKind.LEDGER:
-            return pass_if_reached(evaluation, Explanation.of(None, result.reason))
+            return _pass_if_reached(evaluation, Explanation.of(None, result.reason))
     return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.client_summary)
 
 

@@ -23,7 +23,6 @@ The engine does not use the remaining modules:
 - `participants` decides which nodes take part in the search (despite its name, it does not select requests);
 - `retention` limits how much of the findings is stored, and how often;
 - `verdict` decides whether the search passed or failed;
-- `sequential` replaces the engine if the service does not forward the request header that identifies a trial.
 
 `DESIGN.md` explains the statistical methods and the limitations of the search.
 """

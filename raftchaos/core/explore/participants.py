@@ -35,11 +35,8 @@ def _proxy_names(exploration: Exploration) -> set[str]:
 
 
 def participating_nodes(nodes: Mapping[str, Node], names: Sequence[str], exploration: Exploration) -> tuple[str, ...]:
-    """Return those of the nodes in `names` that host one of the search's proxies.
-
-    The entry does not count in a *sequential* search, which applies each set of faults to all requests.
-    """
-    needed_proxies = _proxy_names(exploration) - ({exploration.entry} if exploration.is_sequential else set())
+    """Return those of the nodes in `names` that host one of the search's proxies."""
+    needed_proxies = _proxy_names(exploration)
     return tuple(name for name in names if not needed_proxies.isdisjoint(nodes[name].proxies))
 
 

@@ -11,7 +11,6 @@ Other terms:
 - The *entry* is the proxy in front of the service. It adds the *trial header*, which names a request's faults.
 - A *cell* is the result for one fault or pair. A set of faults has *held* if it has proved harmless.
 - A *global fault* affects all requests while it is active.
-- A *sequential* search uses no header, and runs each set of faults as a step that affects all requests.
 """
 
 from __future__ import annotations
@@ -27,9 +26,7 @@ from raftchaos.core.evaluation.verdict import (
     aborted_for_steady_state,
     conclude,
     first_assertion,
-    pass_if_reached,
 )
-from raftchaos.core.explore import sequential
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.model.explore.findings import (
@@ -49,9 +46,7 @@ from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.search import (
     AllSetsHeld,
-    BrokenSetHadIdleFault,
     BystandersSuffered,
-    CandidatesTouchedNothing,
     EndpointsLeftOut,
     EntryAbsent,
     EntryIdle,
@@ -74,13 +69,11 @@ from raftchaos.model.reasons.search import (
     SearchOutOfTime,
     SearchUnfinished,
     SetInDoubt,
-    SetRunEnded,
     SetsUndecided,
     SetUnit,
     TrafficSurveyed,
     WeakSpotsFound,
 )
-from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
@@ -91,8 +84,6 @@ _GLOBAL_FAULT_AFTEREFFECT_MS: Final = 30_000
 """For this long after a global fault has ended, it may still explain a breach of the steady state."""
 _MAX_UNSEARCHED_SHARE: Final = 0.2
 """If at least this share of the requests went to unsearched endpoints, the verdict is inconclusive."""
-_UNINFORMATIVE_RUN_REASONS: Final = ("", run_reasons.STAGE_BROKE_SERVICE, run_reasons.CONDITION_FALSE)
-"""The values of `Run.reason` that do not explain why a set is undecided."""
 _HEADER_PROBLEMS: Final = (
     HeaderPropagation.DROPPED,
     HeaderPropagation.REWRITTEN,
@@ -147,10 +138,6 @@ def conclude_search(progress: Progress, evaluation: Evaluation) -> Conclusion:
 def _explain_breach(progress: Progress, exploration: Exploration, breach: Explanation) -> Explanation:
     """Explain that the steady state broke during a search. The result always has the category `steadyState`."""
     inner_category = None if breach.category is ReasonCategory.STEADY_STATE else breach.category
-    if exploration.is_sequential:
-        if inner_category is None:
-            return breach
-        return Explanation.of(ReasonCategory.STEADY_STATE, SearchEndedEarly(inner_category, _nestable_reasons(breach)))
     search_state = progress.task.exploration_progress
     global_fault = ""
     global_fault_is_long_past = (
@@ -173,8 +160,6 @@ def _caveat(progress: Progress, exploration: Exploration) -> SearchEndedEarly | 
             # The task's status already explains the early end.
             return None
         return SearchEndedEarly(task.explanation.category, _nestable_reasons(task.explanation))
-    if exploration.is_sequential:
-        return None
     gaps = tuple(
         _undecided_set_gaps(
             progress, exploration, fault_sets_to_settle(exploration, task.exploration_progress.findings)
@@ -198,8 +183,6 @@ def _verdict_without_weak_spots(
         return Verdict.FAILED, Explanation.of(ReasonCategory.ASSERTION, violation_reason)
     if search_state.end_reason == run_reasons.INTERNAL_ERROR:
         return Verdict.INCONCLUSIVE, Explanation.of(None, SearchCrashed())
-    if exploration.is_sequential:
-        return _verdict_of_sequential_search(progress, exploration, evaluation)
     if not findings.requests and exploration.entry in search_state.absent_proxies:
         return Verdict.INCONCLUSIVE, Explanation.of(None, _lost_entry(progress) or EntryAbsent(exploration.entry))
     if not findings.requests:
@@ -242,53 +225,6 @@ def _verdict_without_weak_spots(
     )
 
 
-def _verdict_of_sequential_search(
-    progress: Progress, exploration: Exploration, evaluation: Evaluation
-) -> tuple[Verdict, Explanation]:
-    """Return the verdict of a search that ran its sets as steps, and in which no set broke the service."""
-    findings = progress.task.exploration_progress.findings
-    sets = list(sequential.set_states(progress))
-    gap = _gap_in_sets(progress, exploration, evaluation, sets)
-    no_weak_spot = NoWeakSpotFound(findings.seconds, bool(exploration.known), (gap,) if gap else ())
-    if gap:
-        return Verdict.INCONCLUSIVE, Explanation.of(None, no_weak_spot)
-    if evaluation.inconclusive_reason:
-        return Verdict.INCONCLUSIVE, Explanation.of(
-            ReasonCategory.UNKNOWN, evaluation.inconclusive_reason, no_weak_spot
-        )
-    if undecided_reason := first_assertion(evaluation, held=None):
-        return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNDECIDED, undecided_reason, no_weak_spot)
-    unreached_sets = [faults for _, faults, state in sets if state is not FaultSetState.HELD]
-    held_sets = _summarize_held_sets(no_weak_spot, len(sets), "sets", unreached_sets)
-    return pass_if_reached(evaluation, Explanation.of(None, held_sets, _cost(findings)))
-
-
-def _gap_in_sets(
-    progress: Progress,
-    exploration: Exploration,
-    evaluation: Evaluation,
-    sets: list[tuple[int, FaultSet, FaultSetState]],
-) -> SearchGap | None:
-    """Return the gap of a sequential search, or None if it has none.
-
-    Each item of `sets` is a step index, the faults of that step, and their state.
-    """
-    undecided_sets = [
-        (step, faults) for step, faults, state in sets if state in (FaultSetState.OPEN, FaultSetState.UNDECIDED)
-    ]
-    if undecided_sets:
-        step, faults = undecided_sets[0]
-        obstacle = _obstacle_of_step(progress, step, evaluation)
-        return SetsUndecided(len(undecided_sets), len(sets), "sets", _fault_names(exploration, faults), obstacle)
-    tested_faults = {fault for _, faults, state in sets if state is FaultSetState.HELD for fault in faults}
-    ineffective_faults = [faults[0] for _, faults, _ in sets if len(faults) == 1 and faults[0] not in tested_faults]
-    if ineffective_faults:
-        return CandidatesTouchedNothing(
-            NameSample.from_names(_fault_names(exploration, tuple(ineffective_faults)), _MAX_NAMES)
-        )
-    return None
-
-
 def _summarize_held_sets(
     no_weak_spot: NoWeakSpotFound, total: int, unit: SetUnit, unreached_sets: list[FaultSet]
 ) -> AllSetsHeld:
@@ -303,22 +239,6 @@ def _summarize_held_sets(
         unreached_faults=single_fault_count,
         unused_combinations=len(unreached_sets) - single_fault_count,
     )
-
-
-def _obstacle_of_step(progress: Progress, step: int, evaluation: Evaluation) -> SearchObstacle | SteadyStateReason:
-    """Return why the set of faults in this step has no result."""
-    if progress.task.exploration_progress.end_reason == run_reasons.FAILURE_BUDGET_SPENT:
-        return FailureBudgetSpent()
-    if progress.task.exploration_progress.end_reason:
-        # A sequential search affects all requests, so it cannot be sped up by sampling more of them.
-        return SearchOutOfTime(samples_customers=False)
-    if evaluation.inconclusive_reason:
-        return evaluation.inconclusive_reason
-    for run in progress.runs:
-        if run.id.step == step and run.reason not in _UNINFORMATIVE_RUN_REASONS:
-            return SetRunEnded(run.reason)
-    # The remaining possibility is that the service broke although one of the faults had no effect.
-    return BrokenSetHadIdleFault()
 
 
 def _new_weak_spots(exploration: Exploration, findings: Findings) -> WeakSpotsFound | None:

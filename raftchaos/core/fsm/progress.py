@@ -181,13 +181,7 @@ class Progress:
             if cut_short_runs:
                 latest_run = max(cut_short_runs, key=lambda run: run.ended_ms)
                 full_duration_seconds = max(seconds_left(latest_run), MIN_REMAINING_SECONDS)
-        # `survival` says whether the service survived the step. An exploration repeats a step in full if the first
-        # attempt was disturbed, for example by a lost node.
-        was_evaluated = bool(attempts) and attempts[-1].survival is not None
-        repeats_fault_set = was_evaluated and step == task.exploration_progress.repeated_step
-        duration_seconds = (
-            full_duration_seconds if repeats_fault_set else next_duration(attempts, full_duration_seconds)
-        )
+        duration_seconds = next_duration(attempts, full_duration_seconds)
         return RunId(task.id, self.iteration, step, node, attempt), duration_seconds
 
     def due_ms(self, step: int, slot: str) -> int:
@@ -267,8 +261,6 @@ def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotS
     """Return the state of a slot with these attempts."""
     if task.orchestration.explore is None:
         return _ordinary_slot_state(task, step, attempts)
-    if step.fault_set:
-        return _fault_set_slot_state(task, step, attempts)
     return _exploration_slot_state(task, step, attempts)
 
 
@@ -321,27 +313,6 @@ def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[R
     ):
         return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
     return SlotState.RETRY_PENDING if attempts else SlotState.EMPTY
-
-
-def _fault_set_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
-    """Return the state of a slot in an exploration that tries one set of faults per step.
-
-    The faults of a set must be active together. A lost run is therefore never retried on its own, but only when the
-    whole step is repeated.
-    """
-    state = _ordinary_slot_state(task, step, attempts)
-    if state in (SlotState.EMPTY, SlotState.OPEN, SlotState.FAILED, SlotState.OMITTED):
-        return state
-    last_run = attempts[-1]
-    exploration_is_over = bool(task.exploration_progress.end_reason)
-    # `survival` says whether the service survived the step.
-    was_evaluated = last_run.survival is not None
-    if was_evaluated and last_run.id.step == task.exploration_progress.repeated_step and not exploration_is_over:
-        return SlotState.RETRY_PENDING
-    retry_is_pointless = state is SlotState.RETRY_PENDING and (exploration_is_over or was_evaluated)
-    if state is SlotState.LOST or retry_is_pointless:
-        return SlotState.SKIPPED
-    return state
 
 
 def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:

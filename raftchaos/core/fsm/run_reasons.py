@@ -48,8 +48,6 @@ TARGET_REPLACED: Final = "something has taken the place of its target"
 """The target process was restarted or the target pod was replaced. The run continues on the new target."""
 TARGET_RECOVERED: Final = "the target is serving again"
 """The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
-FAILURE_BUDGET_SPENT: Final = "too many requests have failed"
-"""A search for weak spots has caused as many failed requests as the experiment allows."""
 EXPLORATION_ENDED: Final = statuses.SEARCH_ENDED
 """A search for weak spots ended normally."""
 ENTRY_PROXY_LOST: Final = "no node with the entry proxy is left"

@@ -37,9 +37,6 @@ def unsupported_reasons_by_node(
 
 
 def _reasons_for_fault(node: Node, fault: ResolvedFault, step: ResolvedStep) -> list[str]:
-    # In a search for sets of faults that break a service, a node skips the faults whose proxies it does not have.
-    if step.is_left_to_other_nodes(fault, node.proxies):
-        return []
     if fault.type not in node.capabilities:
         supported = join_names(sorted(node.capabilities)) or "none"
         return [f"it does not support {fault.type} (it supports: {supported})"]

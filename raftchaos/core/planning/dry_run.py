@@ -176,6 +176,6 @@ def _search_stage(step: ResolvedStep) -> SearchStage | None:
 
     A bisection searches for the strength at which a fault breaks the service, and each stage tries one strength.
     """
-    if step.stage is None or step.fault_set:
+    if step.stage is None:
         return None
     return SearchStage(step.stage.search_name, step.stage.parameter, step.stage.value)

@@ -24,7 +24,6 @@ from raftchaos.core.evaluation import bisection
 from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.core.evaluation.verdict import first_failure, step_failure
-from raftchaos.core.explore import sequential
 from raftchaos.core.explore.participants import entry_is_gone
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import (
@@ -46,7 +45,7 @@ from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.schema.errors import ExpressionError
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.nodes import Node, NodeStatus
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedStep
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.runs import ANY_NODE, Run
 from raftchaos.model.state.statuses import CoordinationMode, ReasonCategory, TaskStatus
 from raftchaos.model.state.tasks import Task
@@ -73,8 +72,6 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     """
     task = progress.task
     if task.orchestration.explore is not None:
-        if task.orchestration.is_sequential_exploration:
-            return _plan_sequential_exploration(round_, progress)
         return _plan_exploration(round_, progress)
     commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
     if commands is not None:
@@ -107,29 +104,6 @@ def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command
         if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and name in nodes and nodes[name].schedulable
     ]
     return _plan_attempts(round_, progress, due_attempts) if due_attempts else []
-
-
-def _plan_sequential_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Plan an exploration that applies one set of faults after another, each to all requests.
-
-    The exploration ends early at its deadline, or when it has caused as many failed requests as the experiment allows.
-    `findings.failed` is the stored count of those requests.
-    """
-    task = progress.task
-    exploration = progress.task.orchestration.explore
-    assert exploration is not None
-    if task.exploration_progress.end_reason or next(sequential.remaining_steps(progress), None) is None:
-        return plan_finish(round_, progress)
-    if task.may_have_injected and round_.now_ms >= task.deadline_ms:
-        return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
-    failed_requests = (
-        max(round_.evaluator.failed_requests(task), task.exploration_progress.findings.failed)
-        if task.may_have_injected
-        else 0
-    )
-    if failed_requests >= exploration.failures_at_most:
-        return [EndSearch(round_.state.term, task.id, run_reasons.FAILURE_BUDGET_SPENT)]
-    return _plan_parallel(round_, progress) or []
 
 
 def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:
@@ -212,14 +186,9 @@ def _plan_steps(
     """
     orchestration = progress.task.orchestration
     is_concurrent = orchestration.steps_in_parallel
-    step_order = (
-        sequential.remaining_steps(progress)
-        if orchestration.is_sequential_exploration
-        else bisection.step_order(progress)
-    )
     commands: list[Command] = []
     has_unsettled_steps = False
-    for index in step_order:
+    for index in bisection.step_order(progress):
         states = {slot: progress.state(index, slot) for slot in _step_slots(progress, index, only_node)}
         wind_down = _wind_down_if_failed(round_, progress, index, states, fatal_states)
         if wind_down:
@@ -405,14 +374,10 @@ def _plan_attempts(
     if should_run is None or (not should_run and _waits_for_condition(round_, progress, step_index)):
         return []
     planned_runs: list[tuple[str, float]] = []
-    omitted_runs: list[tuple[str, float]] = []
     skip_commands: list[Command] = []
     is_leader_assigned = task.orchestration.mode is CoordinationMode.LEADER_ASSIGNED
     for step, slot, node in due_attempts:
         run_id, seconds = progress.next_run(step, slot, node)
-        if _is_uninvolved(task.orchestration.steps[step], round_.state.nodes.get(node)):
-            omitted_runs.append((str(run_id), seconds))
-            continue
         planned_runs.append((str(run_id), seconds))
         if node != ANY_NODE:
             round_.runs_per_node[node] = round_.runs_per_node.get(node, 0) + 1
@@ -421,18 +386,7 @@ def _plan_attempts(
             skip_commands.append(SkipRun(term, str(run_id), reason))
     if not should_run:
         return [OmitRuns(term, task.id, planned_runs)]
-    commands: list[Command] = []
-    if planned_runs:
-        commands.append(PlanRuns(term, task.id, planned_runs))
-    commands += skip_commands
-    if omitted_runs:
-        commands.append(OmitRuns(term, task.id, omitted_runs))
-    return commands
-
-
-def _is_uninvolved(step: ResolvedStep, node: Node | None) -> bool:
-    """Return whether a node has nothing to do in an exploration's step, because it lacks all of the step's proxies."""
-    return node is not None and all(step.is_left_to_other_nodes(fault, node.proxies) for fault in step.faults)
+    return [PlanRuns(term, task.id, planned_runs), *skip_commands] if planned_runs else []
 
 
 def _waits_for_condition(round_: PlanningRound, progress: Progress, step: int) -> bool:

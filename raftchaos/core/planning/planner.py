@@ -16,14 +16,12 @@ from raftchaos import limits
 from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.verdict import not_reverted
 from raftchaos.core.evaluation.windows import unevaluated_windows
-from raftchaos.core.explore.sequential import findings_of
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import (
     Command,
     FinishTask,
     PlanRuns,
     RecordBaselines,
-    RecordFindings,
     RecordStepEvaluation,
     SkipRun,
     WindDownTask,
@@ -58,19 +56,8 @@ def plan(state: ClusterState, now_ms: int, evaluator: Evaluator = _EMPTY_EVALUAT
     commands: list[Command] = []
     for task_id in sorted(state.tasks):
         progress = Progress(state.tasks[task_id], runs_by_task.get(task_id, []))
-        commands += _plan_findings(round_, progress) + _plan_task(round_, progress)
+        commands += _plan_task(round_, progress)
     return commands
-
-
-def _plan_findings(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """If the task is an exploration that tries one set of faults per step, record any change in its findings."""
-    task = progress.task
-    if not (task.orchestration.is_sequential_exploration and task.started_ms):
-        return []
-    findings = findings_of(progress)
-    if findings == task.exploration_progress.findings:
-        return []
-    return [RecordFindings(round_.state.term, task.id, findings)]
 
 
 def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:

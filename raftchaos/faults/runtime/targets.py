@@ -69,7 +69,7 @@ class TargetResolver:
                 of a dry run.
 
         Returns:
-            One result per fault. It is empty if the fault is skipped because its proxy is not on this node.
+            One result per fault.
         """
         # These proxies relay TLS connections without decrypting them.
         passthrough_proxies = await find_tls_passthrough_proxies(self._proxy, [fault for fault, _ in faults])
@@ -87,12 +87,7 @@ class TargetResolver:
         )
 
         def resolve_all() -> list[tuple[str, ...]]:
-            return [
-                ()
-                if step.is_left_to_other_nodes(fault_spec, node_context.proxies)
-                else self._resolve_fault(fault, parameters, node_context, step, report)
-                for (fault, parameters), fault_spec in zip(faults, step.faults, strict=True)
-            ]
+            return [self._resolve_fault(fault, parameters, node_context, step, report) for fault, parameters in faults]
 
         return await self._run_in_thread(resolve_all, step)
 

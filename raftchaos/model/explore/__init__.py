@@ -5,14 +5,12 @@ spot* is a minimal fault set that breaks the service.
 
 The *entry* is the proxy in front of the service. It selects the requests that take part, which are called
 *participants*. It adds a header to each participant, and that header tells the other proxies which faults to apply. A
-*global fault* cannot be limited to single requests, and affects all of them while it is active. If the services do not
-pass the header on, the exploration must be *sequential*: it applies one fault set after another to all requests.
+*global fault* cannot be limited to single requests, and affects all of them while it is active.
 
 The search algorithm itself is in `raftchaos.core.explore`.
 
 - `spec` declares the `explore` section of an experiment document.
 - `validation` checks that section, and translates it into steps and a steady state (the health checks).
 - `findings` defines the resolved configuration and the results, as the replicated log stores them.
-- `sequential` builds the steps of a sequential exploration.
 - `candidate_faults` translates a candidate into an equivalent fault for each protocol (HTTP/1.1 and gRPC).
 """

@@ -23,7 +23,6 @@ from typing import Annotated, Any, Final
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.records.record import Count, Finite, Record, Text
 
 ALPHA: Final = 0.05
@@ -35,8 +34,6 @@ MAX_TOLERATED_FAILURE_SHARE: Final = 0.1
 """The service tolerates a fault set if less than this share of the affected requests fail."""
 PROBE_HEADER: Final = "Raftchaos-Probe"
 """The header that marks requests sent by probes (health checks). Such requests never take part in an exploration."""
-NO_HEADER: Final = "none"
-"""The value of the document field `explore.identity`, and of `Exploration.header`, if no header is propagated."""
 HEADER_MISSING_MESSAGES: Final = (
     "the header `{header}` arrives at no proxy",
     "check that {entry} is the proxy in front of the service (`explore.entry`), and let each service copy the header "
@@ -101,11 +98,6 @@ class Exploration(Record, frozen=True, omit_defaults=True):
     """The limit on the total number of requests that fail under faults."""
     look_only: bool = False
     """Whether the exploration only observes the traffic, and injects no faults."""
-
-    @property
-    def is_sequential(self) -> bool:
-        """Whether fault sets are applied to all requests, one at a time, because the services propagate no header."""
-        return self.header == NO_HEADER
 
     @property
     def mutually_exclusive_proxies(self) -> list[str]:
@@ -347,10 +339,3 @@ class ExplorationRecord(Record, frozen=True, omit_defaults=True):
     """
     global_fault_ended_ms: Count = 0
     """The time at which `last_global_fault` ended, or 0 if it was still active when the exploration ended."""
-    step_counts: tuple[tuple[Count, CountsUnderFaults], ...] = ()
-    """In a sequential exploration, one pair for each evaluated step.
-
-    A pair holds the step's index and the result counts of the probe that the step affected most.
-    """
-    repeated_step: Count | None = None
-    """The index of the step that is being repeated because an event, such as a lost node, disturbed its first try."""

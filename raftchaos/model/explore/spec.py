@@ -41,6 +41,8 @@ _WeakSpot = Annotated[
 
 def _validate_identity_header(header: str) -> Violation | None:
     """Check that raftchaos can append a token to this header. The token tells proxies which faults a request gets."""
+    if header.lower() == "none":
+        return InvalidValue("the name of a header; if the services propagate none, use `raftchaos scan` instead")
     if header.lower() == "traceparent":
         return InvalidValue(
             "tracestate, which is propagated along with traceparent; no value can be appended to traceparent"
@@ -85,15 +87,9 @@ class Explore(SpecModel):
     identity: Annotated[
         HttpToken,
         Validator(_validate_identity_header),
-        "The header that services copy into their own requests; default baggage. Use `none` if they propagate "
-        "no header: all "
-        "requests then get one set of faults after another.",
+        "The header that services copy into their own requests; default baggage. If they propagate no header, "
+        "use `raftchaos scan` instead.",
     ] = "baggage"
-    duration_seconds: Annotated[
-        Annotated[float, Meta(ge=1, le=3600)] | None,
-        "With `identity: none`: how long each set is active, unless the steady state breaks earlier; in seconds, "
-        "1 to 3600; if omitted, 20. Each set is preceded by a pause of a quarter of this time.",
-    ] = None
     everybody: Annotated[
         _Proxies,
         "The members of `proxies` whose requests cannot carry the `identity` header, such as Redis or SQL. "

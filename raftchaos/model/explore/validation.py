@@ -5,25 +5,20 @@ is the list of probes that a healthy service passes. A *candidate* is one kind o
 is a combination of candidates. A *global fault* affects all requests, and is used at the proxies listed in
 `explore.everybody`.
 
-An exploration normally becomes a single step with the fault `explore`. The *entry* is the proxy in front of the
+An exploration becomes a single step with the fault `explore`. The *entry* is the proxy in front of the
 service. During that step, it selects the requests that get faults, which are called *participants*. Participants are
 expected to fail, so the steady state is adjusted to watch only the other requests during the search.
-
-With `identity: none`, the services propagate no header that could mark participants. The exploration is then
-*sequential*: each fault set becomes a step of its own, and affects all requests.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.explore.findings import NO_HEADER, Candidate, Exploration, FaultSet
-from raftchaos.model.explore.sequential import DEFAULT_FAULT_SET_SECONDS, enumerate_fault_sets, step_for_fault_set
+from raftchaos.model.explore.findings import Candidate, Exploration, FaultSet
 from raftchaos.model.explore.spec import DEFAULT_FAULTS, Explore, ExploreFault
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import EXPLORE
@@ -36,7 +31,6 @@ from raftchaos.model.spec.documents import OrchestrationSpec
 from raftchaos.model.spec.safety import DEFAULT_CUSTOMERS_PERCENT, DEFAULT_MAX_FAILED_REQUESTS
 from raftchaos.model.state.resolved import ProbePhase, ResolvedFault, ResolvedOrchestration, ResolvedProbe, ResolvedStep
 from raftchaos.model.validation.faults import ValidationContext, resolve_fault_list
-from raftchaos.model.validation.probes import min_stage_seconds
 from raftchaos.records.record import pack, to_plain
 
 EXPLORE_STEP_NAME: Final = "search"
@@ -86,10 +80,6 @@ def resolve_exploration(
         failures_at_most=spec.safety.failed_requests_at_most or DEFAULT_MAX_FAILED_REQUESTS,
         look_only=explore.look_only,
     )
-    if exploration.is_sequential and len(candidates) <= limits.MAX_EXPLORE_FAULTS:
-        if len(context.problems.recorded) != initial_problem_count:
-            return None
-        return _resolve_sequential(explore_context, spec, experiment, exploration, objectives)
     if (
         len(candidates) > limits.MAX_EXPLORE_FAULTS
         or len(pack(exploration)) * (len(explore.proxies) + 1) > _MAX_EXPLORATION_BYTES
@@ -115,53 +105,6 @@ def resolve_exploration(
     if explore.look_only:
         return replace(experiment, steady_state=(), assertions=(), hooks=())
     return replace(experiment, steady_state=_exclude_participants(experiment.steady_state, exploration, objectives))
-
-
-def _resolve_sequential(
-    context: ValidationContext,
-    spec: OrchestrationSpec,
-    experiment: ResolvedOrchestration,
-    exploration: Exploration,
-    objectives: Mapping[str, Any],
-) -> ResolvedOrchestration | None:
-    """Add a step for each fault set, and make sure that a probe watches the entry's traffic during every step."""
-    assert spec.explore is not None
-    fault_sets = list(islice(enumerate_fault_sets(exploration), limits.MAX_STEPS + 1))
-    if not 0 < len(fault_sets) <= limits.MAX_STEPS:
-        actual = f"more than {limits.MAX_STEPS} sets of faults to try one after another"
-        expected = "fewer proxies or faults, a lower atOnce, or an `identity` header that the services propagate"
-        if fault_sets:
-            context.report(context.path, actual, SizeLimitExceeded(expected))
-        else:
-            context.report(
-                context.path, "only faults that are listed in `known`", FieldConflict("at least one fault to try")
-            )
-        return None
-    probes = experiment.steady_state
-    entry_probes = (
-        probe
-        for probe in probes
-        if probe.type == traffic.PROBE.type and probe.parameters.get("proxy") == exploration.entry
-    )
-    if all(ProbePhase.CHAOS not in probe.during for probe in entry_probes):
-        probes = (*probes, _entry_traffic_probe("customers", probes, exploration, objectives))
-    min_step_seconds = max(min_stage_seconds(probe) for probe in probes if ProbePhase.CHAOS in probe.during)
-    step_seconds = spec.explore.duration_seconds or max(DEFAULT_FAULT_SET_SECONDS, min_step_seconds)
-    if step_seconds < min_step_seconds:
-        actual = f"{step_seconds:g}: too short to show what the service survives"
-        context.report(
-            (*context.path, "durationSeconds"),
-            actual,
-            FieldConflict(f"at least {min_step_seconds:g}, or probes with fewer hiccupSeconds"),
-        )
-        return None
-    # Every fault affects all requests here, so global faults need no special treatment.
-    candidates = tuple(replace(candidate, everybody=False) for candidate in exploration.candidates)
-    exploration = replace(exploration, candidates=candidates, customers_share=1.0)
-    steps = tuple(
-        step_for_fault_set(exploration, faults, step_seconds, tuple(spec.safety.disarm)) for faults in fault_sets
-    )
-    return replace(experiment, explore=exploration, steps=steps, steady_state=probes)
 
 
 def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
@@ -206,39 +149,12 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
         if is_violated
     )
     assert spec.explore is not None
-    explore = spec.explore
-    if explore.identity.lower() == NO_HEADER:
-        no_header_rules: tuple[tuple[object, Path, str], ...] = (
-            (
-                (safety.customers_percent or 100) < 100,
-                ("safety", "customersPercent"),
-                "100, because all requests get the same faults",
-            ),
-            (explore.error_texts, ("explore", "errorTexts"), "a probe of the type http with expect.body"),
-            (
-                explore.look_only,
-                ("explore", "lookOnly"),
-                "an `identity` header, because lookOnly reports where that header arrives",
-            ),
-        )
-        yield from (
-            (path, "this field together with identity: none", expected)
-            for is_violated, path, expected in no_header_rules
-            if is_violated
-        )
-        return
     if safety.deadline_seconds < _MIN_DEADLINE_SECONDS:
         actual = f"{safety.deadline_seconds:g}: too short for any search"
         yield (
             ("safety", "deadlineSeconds"),
             actual,
             f"at least {_MIN_DEADLINE_SECONDS:g}; most searches need several minutes",
-        )
-    if explore.duration_seconds is not None:
-        yield (
-            ("explore", "durationSeconds"),
-            "a duration together with an identity header",
-            "identity: none, or safety.deadlineSeconds",
         )
     for index, probe in enumerate(spec.steady_state):
         if probe.during == ["chaos"] and _sees_participants(probe.type, probe.parameters, probe.expect, spec.explore):
@@ -284,7 +200,7 @@ def _resolve_candidates(context: ValidationContext, explore: Explore) -> tuple[C
                 DuplicateName("a unique name for each fault"),
             )
         proxies = set(fault_spec.proxies or explore.proxies)
-        is_global = explore.identity.lower() == NO_HEADER or proxies <= set(explore.everybody)
+        is_global = proxies <= set(explore.everybody)
         if violation := validate_candidate(fault.type, fault.parameters, is_global=is_global):
             context.report((*path, index), f"the fault {fault_spec.name} of the type {fault.type}", violation)
     for index, proxy in enumerate(explore.proxies):

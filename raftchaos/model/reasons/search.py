@@ -19,8 +19,8 @@ from raftchaos.model.reasons.execution import ExecutionReason
 from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.statuses import ReasonCategory
 
-SetUnit = Literal["faults", "faultsAndPairs", "sets"]
-"""The unit in which sets are counted: single faults, single faults and pairs, or sets of any size."""
+SetUnit = Literal["faults", "faultsAndPairs"]
+"""The unit in which sets are counted: single faults, or single faults and pairs."""
 ExperimentReason = SteadyStateReason | AssertionReason | ExecutionReason
 """Any reason that is not specific to a search."""
 
@@ -48,8 +48,7 @@ class FindingsFull(BaseReason, frozen=True):
 class FailureBudgetSpent(BaseReason, frozen=True):
     """The number of failed requests has reached the experiment's limit."""
 
-    failed_requests: int | None = None
-    """The number of failed requests, or None if the search applied each set to all requests as a separate step."""
+    failed_requests: int
 
 
 class SearchOutOfTime(BaseReason, frozen=True):
@@ -57,8 +56,6 @@ class SearchOutOfTime(BaseReason, frozen=True):
 
     missing_seconds: float = 0
     """An estimate of the additional time needed, or 0 if there is no estimate."""
-    samples_customers: bool = True
-    """Whether only a share of the requests takes part. If so, raising that share would speed up the search."""
 
 
 class SetInDoubt(BaseReason, frozen=True):
@@ -68,26 +65,7 @@ class SetInDoubt(BaseReason, frozen=True):
     """The reason why the set is undecided."""
 
 
-class SetRunEnded(BaseReason, frozen=True):
-    """The run that tried a set ended without a result."""
-
-    run_reason: str
-
-
-class BrokenSetHadIdleFault(BaseReason, frozen=True):
-    """The service broke under a set, but one of the set's faults had no effect, so the result is inconclusive."""
-
-
-SearchObstacle = (
-    EntryLost
-    | ProxyLeftSearch
-    | FindingsFull
-    | FailureBudgetSpent
-    | SearchOutOfTime
-    | SetInDoubt
-    | SetRunEnded
-    | BrokenSetHadIdleFault
-)
+SearchObstacle = EntryLost | ProxyLeftSearch | FindingsFull | FailureBudgetSpent | SearchOutOfTime | SetInDoubt
 """Any reason why the search could not decide a set."""
 
 
@@ -114,7 +92,7 @@ class SetsUndecided(BaseReason, frozen=True):
     unit: SetUnit
     example: tuple[str, ...]
     """The names of the faults in one of the undecided sets."""
-    obstacle: SearchObstacle | SteadyStateReason
+    obstacle: SearchObstacle
 
 
 class SearchUnfinished(BaseReason, frozen=True):
@@ -134,20 +112,7 @@ class RareEndpointsDominate(BaseReason, frozen=True):
     examples: tuple[str, ...]
 
 
-class CandidatesTouchedNothing(BaseReason, frozen=True):
-    """Some of the faults to be tried never affected a request."""
-
-    faults: NameSample
-
-
-SearchGap = (
-    ProxiesNotReached
-    | SetsUndecided
-    | SearchUnfinished
-    | NoFaultReachedRequests
-    | RareEndpointsDominate
-    | CandidatesTouchedNothing
-)
+SearchGap = ProxiesNotReached | SetsUndecided | SearchUnfinished | NoFaultReachedRequests | RareEndpointsDominate
 """Any gap in what the search covered."""
 
 

@@ -688,11 +688,8 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
                 template = ": ".join(HEADER_MISSING_MESSAGES)
             return template.format(header=header, entry=entry, proxies=_names(proxies))
         case search.SetsUndecided(count, total, unit, example, obstacle):
-            if unit == "sets":
-                predicate = "undecided, such as"
-            else:
-                predicate = "are undecided, such as" if count > 1 else "is undecided,"
-            cause = describe(obstacle, plain=plain)
+            predicate = "are undecided, such as" if count > 1 else "is undecided,"
+            cause = _search_obstacle(obstacle, plain)
             return f"{_grouped(count)} of {_sets(total, unit)} {predicate} {' + '.join(example)}: {cause}"
         case search.SearchUnfinished():
             return f"the search was not finished: {_search_obstacle(reason.obstacle, plain)}"
@@ -703,12 +700,6 @@ def _search_gap(reason: search.SearchGap, plain: bool) -> str:
             return (
                 f"{share * 100:.0f} % of the requests went to endpoints too rare to be searched{such_as}: "
                 "send more of each with `load`, or raise `customersPercent`"
-            )
-        case search.CandidatesTouchedNothing(faults):
-            return (
-                f"{_names(faults)} touched nothing: send requests that use each proxy, and list the proxies "
-                "that do not "
-                "speak HTTP/1.1 in `everybody`"
             )
         case _:
             assert_never(reason)
@@ -723,20 +714,13 @@ def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
         case search.FindingsFull():
             return "no more weak spots can be stored: fix the ones found, or list them in `known`"
         case search.FailureBudgetSpent(failed_requests):
-            if failed_requests is None:
-                return "the limit on failed requests was reached: raise `failedRequestsAtMost`"
             return f"{_count(failed_requests, 'request')} failed, which is the limit: raise `failedRequestsAtMost`"
-        case search.SearchOutOfTime(missing_seconds, samples_customers):
+        case search.SearchOutOfTime(missing_seconds):
             amount = f" by about {_duration(missing_seconds)}" if missing_seconds else ""
-            alternative = ", or `customersPercent`" if samples_customers else ""
-            return f"the search ran out of time: raise `deadlineSeconds`{amount}{alternative}"
+            return f"the search ran out of time: raise `deadlineSeconds`{amount}, or `customersPercent`"
         # `doubt` is the reason why the set of faults is undecided.
         case search.SetInDoubt(doubt):
             return _UNDECIDED_CAUSES.get(doubt, _UNDECIDED_CAUSES[UndecidedReason.RARE])
-        case search.SetRunEnded(run_reason):
-            return _run_reason(run_reason, plain)
-        case search.BrokenSetHadIdleFault():
-            return "the service broke, and one of these faults had touched nothing"
         case _:
             assert_never(reason)
 
@@ -745,7 +729,7 @@ def _sets(total: int, unit: search.SetUnit) -> str:
     """Format a number of fault sets in the given unit, such as "12 faults and pairs"."""
     if unit == "faultsAndPairs":
         return f"{_grouped(total)} faults and pairs"
-    return _count(total, "set" if unit == "sets" else "fault")
+    return _count(total, "fault")
 
 
 # ---- Names and numbers

@@ -11,14 +11,13 @@ raftchaos itself sends. A *safety net* is a built-in protection that an experime
 such as killing a process, cannot be reverted.
 
 A *bisection* searches for the strength at which a fault breaks the service. An *exploration* searches for combinations
-of faults, called *fault sets*, that break the service. A *sequential* exploration applies one fault set after another
-to all requests.
+of faults that break the service.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from enum import StrEnum
 from functools import cached_property
 from typing import Annotated, Any, Final
@@ -27,7 +26,7 @@ from msgspec import Meta, field
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.explore.findings import Exploration, FaultSet
+from raftchaos.model.explore.findings import Exploration
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.load_parameters import LoadParameters
@@ -158,16 +157,14 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
 
 
 class StepStage(Record, frozen=True, omit_defaults=True):
-    """The position of a step in a bisection or a sequential exploration. It is unrelated to rollout stages."""
+    """The position of a step in a bisection. It is unrelated to rollout stages."""
 
     search_name: str
-    """The name of the bisection or exploration that this stage belongs to."""
+    """The name of the bisection that this stage belongs to."""
     parameter: str
-    """The name of the fault parameter that the bisection varies, or "faults" in an exploration."""
+    """The name of the fault parameter that the bisection varies."""
     value: Finite
-    """The parameter's value in this stage, or the size of the fault set in an exploration."""
-    fault_set: FaultSet = ()
-    """In an exploration, the fault set that this step tries."""
+    """The parameter's value in this stage."""
 
 
 class Condition(Record, frozen=True, omit_defaults=True):
@@ -226,18 +223,6 @@ class ResolvedStep(Record, frozen=True):
     def nodes(self) -> tuple[str, ...]:
         """The sorted names of the raftchaos nodes that can reach the step's pods. Empty if the step targets nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
-
-    @property
-    def fault_set(self) -> FaultSet:
-        """The fault set that this step of an exploration applies to all requests. Empty for any other step."""
-        return self.stage.fault_set if self.stage else ()
-
-    def is_left_to_other_nodes(self, fault: ResolvedFault, proxies: Collection[str]) -> bool:
-        """Return whether a node skips a fault of a fault set, because the node does not have the fault's proxy.
-
-        `proxies` holds the names of the node's proxies.
-        """
-        return bool(self.fault_set) and all(name not in proxies for name in fault.common.proxies)
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Return the step's pods that a node can reach."""
@@ -428,8 +413,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     explore: Exploration | None = None
     """The settings of the exploration, or None for an ordinary experiment.
 
-    A sequential exploration has one step per fault set. Any other exploration has a single step, whose fault has the
-    type `explore` and passes a copy of these settings to the proxies.
+    An exploration has a single step, whose fault has the type `explore` and passes a copy of these settings to the
+    proxies.
     """
     namespace: _Name = ""
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
@@ -446,11 +431,6 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             if self.impersonation
             else self.steps
         )
-
-    @property
-    def is_sequential_exploration(self) -> bool:
-        """Whether this is an exploration that applies one fault set after another to all requests."""
-        return self.explore is not None and self.explore.is_sequential
 
     @property
     def targets_pods(self) -> bool:

@@ -96,12 +96,12 @@ class Task(Record, frozen=True):
     def seed(self) -> int:
         """The random seed of the task's faults.
 
-        A non-sequential exploration selects the faults for each request by a token in a request header. The tokens
-        depend on the seed. For such an exploration, the seed includes the task's ID, so that a later task from the same
-        document does not accept this task's tokens.
+        An exploration selects the faults for each request by a token in a request header. The tokens depend on the
+        seed. The seed of an exploration therefore includes the task's ID, so that a later task from the same document
+        does not accept this task's tokens.
         """
         experiment = self.orchestration
-        if experiment.explore is None or experiment.is_sequential_exploration:
+        if experiment.explore is None:
             return experiment.seed
         return seed_of_name(f"{experiment.seed}/{self.id}")
 

@@ -301,9 +301,7 @@ def _resolve_experiment(
         resolved = with_exploration
     _check_pulses(document, document.model, valid_variants, problems)
     check_pod_targets(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
-    # A sequential exploration has one step per set of faults. These need not fit into the deadline, because reaching
-    # the deadline is a normal end for an exploration.
-    if is_top_level and not resolved.is_sequential_exploration:
+    if is_top_level:
         _check_deadline(document, resolved, problems)
     _check_bisections(document, resolved, problems)
     _check_rollout(document, resolved, problems)

@@ -154,7 +154,7 @@ def check_load_reference(context: ValidationContext, probe: ResolvedProbe, loads
         )
 
 
-def min_stage_seconds(probe: ResolvedProbe) -> float:
+def _min_stage_seconds(probe: ResolvedProbe) -> float:
     """Return how long a stage must last for this probe to determine whether the service survives it."""
     # `hiccup_seconds` is the longest burst of failures that the probe tolerates. A burst is measured from its first
     # failed sample to its last, so the probe needs extra time to detect a longer burst.
@@ -180,7 +180,7 @@ def check_thresholds(
             FieldConflict("a timeoutSeconds that is at least as long as belowMs"),
         )
     is_traffic_probe = probe.type == "traffic"
-    needed_seconds = min_stage_seconds(probe)
+    needed_seconds = _min_stage_seconds(probe)
     shortest_stage_seconds = min(
         (step.duration_seconds for step in steps if step.stage is not None), default=needed_seconds
     )

@@ -357,7 +357,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (search.EntryLost("n1", "nodeFailed"), "no node with the entry proxy is left; the last one was n1: nodeFailed"),
     (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run the search again"),
     (search.FindingsFull(), "no more weak spots can be stored: fix the ones found, or list them in `known`"),
-    (search.FailureBudgetSpent(), "the limit on failed requests was reached: raise `failedRequestsAtMost`"),
     (search.FailureBudgetSpent(50), "50 requests failed, which is the limit: raise `failedRequestsAtMost`"),
     (
         search.SearchOutOfTime(300),
@@ -367,20 +366,18 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         search.SetInDoubt(UndecidedReason.RARE),
         "too few requests reached these faults: send more requests, or raise `customersPercent`",
     ),
-    (search.SetRunEnded("paused"), "paused"),
-    (search.BrokenSetHadIdleFault(), "the service broke, and one of these faults had touched nothing"),
     (
         search.ProxiesNotReached(DB, HeaderPropagation.REWRITTEN, "baggage", "shop", False),
         "the header baggage is rewritten on the way to db: let services pass it on unchanged",
     ),
     (
-        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), NO_ANSWER),
-        f"2 of 9 faults and pairs are undecided, such as a + b: {NO_ANSWER_TEXT}",
+        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), search.ProxyLeftSearch("db")),
+        "2 of 9 faults and pairs are undecided, such as a + b: no node with the proxy db took part until the end: "
+        "run the search again",
     ),
-    (search.SetsUndecided(1, 3, "sets", ("a",), NO_ANSWER), f"1 of 3 sets undecided, such as a: {NO_ANSWER_TEXT}"),
     (
-        search.SearchUnfinished(search.SearchOutOfTime(samples_customers=False)),
-        "the search was not finished: the search ran out of time: raise `deadlineSeconds`",
+        search.SearchUnfinished(search.SearchOutOfTime()),
+        "the search was not finished: the search ran out of time: raise `deadlineSeconds`, or `customersPercent`",
     ),
     (
         search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", False),
@@ -396,11 +393,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         search.RareEndpointsDominate(0.3, ("GET /a",)),
         "30 % of the requests went to endpoints too rare to be searched, such as GET /a: send more of each with "
         "`load`, or raise `customersPercent`",
-    ),
-    (
-        search.CandidatesTouchedNothing(DB),
-        "db touched nothing: send requests that use each proxy, and list the proxies that do not speak HTTP/1.1 in "
-        "`everybody`",
     ),
     (search.WeakSpotsFound(1, 30, ("a", "b")), "1 weak spot in 30 s: a + b"),
     (search.WeakSpotsFound(2, 180, ("a",)), "2 weak spots in 3 min, such as a"),
