@@ -1109,16 +1109,10 @@ spec:
                     minimum: 1
                     maximum: 3
                   identity:
-                    description: 'The header that services copy into their own requests; default baggage. Use `none` if they
-                      propagate no header: all requests then get one set of faults after another.'
+                    description: The header that services copy into their own requests; default baggage. If they propagate
+                      no header, use `raftchaos scan` instead.
                     type: string
                     default: baggage
-                  durationSeconds:
-                    description: 'With `identity: none`: how long each set is active, unless the steady state breaks earlier;
-                      in seconds, 1 to 3600; if omitted, 20. Each set is preceded by a pause of a quarter of this time.'
-                    type: number
-                    minimum: 1
-                    maximum: 3600
                   everybody:
                     description: The members of `proxies` whose requests cannot carry the `identity` header, such as Redis
                       or SQL. Their faults affect all requests, one set at a time, and reset_peer replaces http_error there.

@@ -25,7 +25,7 @@ from raftchaos import limits
 from raftchaos.api.context import Context, json_response, read_state
 from raftchaos.api.requests import int_parameter
 from raftchaos.api.task_views import find_task, finished_task_view
-from raftchaos.core.evaluation.evaluator import SAMPLE_DELIVERY_SECONDS
+from raftchaos.core.evaluation.task_monitor import SAMPLE_DELIVERY_SECONDS
 from raftchaos.core.fsm.callers import caller_queue_class
 from raftchaos.core.fsm.client_traffic import merge_clients, timeline_subject
 from raftchaos.core.fsm.task_history import (

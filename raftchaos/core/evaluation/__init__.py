@@ -23,6 +23,7 @@ The main modules, in the order in which data flows:
 - `recovery`: whether the service recovered after the faults.
 - `periodicity`, `confounders` and `overload`: explanations for a breach other than the faults. `confinement` decides
   whether another task could have reached the service.
+- `task_monitor`: holds the samples of one task, and shows them by fault window.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
 - `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed
   nothing, and `exposure` to summarize them.

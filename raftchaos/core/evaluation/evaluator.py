@@ -27,37 +27,38 @@ the same conclusions as the old one. All times are in milliseconds on the clock 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.core.evaluation.assertions import AssertionEvaluator
-from raftchaos.core.evaluation.baseline.responses import BaselineCollector
 from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
 from raftchaos.core.evaluation.overload import HostLoadHistory, explain_slowness, find_slowness
-from raftchaos.core.evaluation.probe_series import ObjectiveFactory, ProbeSeries, series_for
-from raftchaos.core.evaluation.reach import ReachEvaluator, ReachResult
+from raftchaos.core.evaluation.probe_series import ProbeSeries
+from raftchaos.core.evaluation.reach import ReachResult
 from raftchaos.core.evaluation.recovery import (
-    CONFIRMATION_SECONDS,
     Recovery,
     decision_timeout_seconds,
     evaluate_one_shot_recovery,
     evaluate_recovery,
-    slowest_probe_seconds,
 )
 from raftchaos.core.evaluation.retry_analysis import FaultPeriod
-from raftchaos.core.evaluation.samples import ClientTrafficSource, ProbeSource, TaskSample
-from raftchaos.core.evaluation.sequential_test import ALPHA
-from raftchaos.core.evaluation.slo import Objective, SloStatus, objectives_for
+from raftchaos.core.evaluation.samples import ClientTrafficSource, TaskSample
+from raftchaos.core.evaluation.slo import Objective, SloStatus
+from raftchaos.core.evaluation.task_monitor import (
+    SAMPLE_DELIVERY_SECONDS,
+    TaskMonitor,
+    WindowEvidence,
+    WindowOutcome,
+    counts_in_window,
+    current_phase,
+)
 from raftchaos.core.evaluation.traffic import ClientTraffic, summarize_clients
 from raftchaos.core.evaluation.window_stats import STABLE_STREAK_MS
 from raftchaos.core.evaluation.windows import (
     FaultWindow,
     active_intervals_of,
-    last_fault_ms,
     parallel_steps_windows,
     unevaluated_windows,
     window_since,
@@ -77,13 +78,12 @@ from raftchaos.model.reasons.steady_state import (
     FaultsStillActive,
     PeriodicOutage,
     PulseWindow,
-    SteadyStateReason,
     StepNeverActive,
 )
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation, StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsUnderFaults
-from raftchaos.model.state.resolved import AssertionKind, ProbePhase, ResolvedProbe
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.runs import Run, Survival
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
@@ -93,13 +93,8 @@ from raftchaos.records.record import MAX_INT64
 MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
 """The longest wait after the last fault for clients to reopen the connections that they had before the faults."""
 
-_MIN_ONE_SHOT_MEASUREMENTS: Final = 5
-"""The number of measurements to wait for after a one-shot fault. The wait is subject to a timeout."""
 _CONFOUNDER_LOOKBACK_MS: Final = 15_000
 """How far to look back for confounders if the start of a breach is unknown, measured from the end of the last fault."""
-
-SAMPLE_DELIVERY_SECONDS: Final = 3.0
-"""The longest wait for the samples of the nodes to arrive."""
 
 BASELINE_TIMEOUT_SECONDS: Final = 60.0
 """The time within which a service must be shown to be healthy before the first fault."""
@@ -116,25 +111,6 @@ class HealthAssessment(NamedTuple):
     """Whether the recovery of the service has been observed for long enough."""
     awaits_recovery: bool = False
     """Whether the service may have been unhealthy since the last fault, and its recovery is not evaluated yet."""
-
-
-class WindowOutcome(NamedTuple):
-    """The result of evaluating one fault window."""
-
-    survival: Survival
-    reason: SteadyStateReason | None = None
-    """The reason why the service broke or the result is unclear. None if the service survived."""
-    probe_counts: tuple[CountsUnderFaults, ...] = ()
-    """The counts of each probe in the window."""
-    outage_continues: bool = False
-    """Whether the service was still down at the end of the window."""
-    breach_location: BreachLocation | None = None
-    """The step and the time at which the service broke."""
-
-    @property
-    def is_confounded(self) -> bool:
-        """Whether something other than the faults may have broken the service."""
-        return isinstance(self.reason, Confounded)
 
 
 class Evaluator:
@@ -171,184 +147,11 @@ class Evaluator:
         return ReachResult()
 
 
-def current_phase(task: Task, runs: Sequence[Run]) -> tuple[ProbePhase, int]:
-    """Return the phase of a task, and the time from which samples are used to assess the service's current health.
-
-    The time between two steps also belongs to `ProbePhase.AFTER`.
-    """
-    if not task.may_have_injected:
-        return ProbePhase.BEFORE, max(task.approved_ms, task.awaiting_health_since_ms)
-    since_ms = task.recovering_since_ms or max([task.awaiting_health_since_ms, *(run.ended_ms for run in runs)])
-    if not task.recovering_since_ms and any(run.live for run in runs):
-        return ProbePhase.CHAOS, since_ms
-    began_with_end_of_run = any(run.active_ms and run.ended_ms == since_ms for run in runs)
-    if began_with_end_of_run:
-        return ProbePhase.AFTER, last_fault_ms(task, runs)
-    # The phase began when the task was resumed after a pause.
-    return ProbePhase.AFTER, since_ms
-
-
-class _TaskMonitor:
-    """The probe series and the assertions of one task."""
-
-    def __init__(self, task: Task) -> None:
-        orchestration = task.orchestration
-        self._allowed_error_shares = {
-            assertion.subject: 1 - assertion.threshold
-            for assertion in orchestration.assertions
-            if assertion.kind is AssertionKind.HOLDS
-        }
-        # The traffic probes divide the significance level among them (Bonferroni correction).
-        self._alpha = ALPHA / max(1, sum(probe.type == "traffic" for probe in orchestration.steady_state))
-        self.probe_series: list[ProbeSeries] = [
-            series_for(probe, self._objective_factory(probe)) for probe in task.probes
-        ]
-        self.assertions = AssertionEvaluator(orchestration, task.approved_ms or task.submitted_ms)
-        self.baselines = BaselineCollector(orchestration)
-        self.reach = ReachEvaluator(orchestration)
-        self.phase_and_start = current_phase(task, ())
-        self.first_fault_ms = MAX_INT64
-        self.one_shot_window = window_since_one_shot(task, ())
-        self.parallel_windows: list[FaultWindow] = []
-        self.last_healthy_ms = 0
-        """The last time at which the service was healthy while no fault was active."""
-
-    def _objective_factory(self, probe: ResolvedProbe) -> ObjectiveFactory:
-        return partial(objectives_for, probe, self._allowed_error_shares.get(probe.name), self._alpha)
-
-    def adopt_timeouts(self, task: Task) -> None:
-        """Evaluate later windows with the timeouts that the task's probes have derived from the baseline."""
-        for series, probe in zip(self.probe_series, task.probes, strict=True):
-            if probe.timeout_seconds != series.probe.timeout_seconds:
-                series.replace_probe(probe, self._objective_factory(probe))
-
-    def on_sample(self, now_ms: int, node: str, task_sample: TaskSample) -> None:
-        """Pass a sample to the parts of the evaluation that use it."""
-        self.assertions.on_sample(node, task_sample)
-        if (timings := task_sample.sample.call_timings) is not None:
-            self.reach.on_timings(node, timings, now_ms - task_sample.sample.at_ms)
-        if isinstance(task_sample.source, ProbeSource) and task_sample.source.index < len(self.probe_series):
-            self.probe_series[task_sample.source.index].on_sample(now_ms, node, task_sample.sample)
-
-    def series_in_phase(self, phase: ProbePhase) -> list[ProbeSeries]:
-        """Return the series of the probes that apply in a phase."""
-        return [series for series in self.probe_series if phase in series.probe.during]
-
-    def update(self, now_ms: int, windows: list[FaultWindow], until_ms: int = 0) -> None:
-        """Assign the buffered samples to the steps' fault windows, and to additional windows.
-
-        The additional windows are the pulse views (see `_WindowEvidence`), the time since the first fault, the time
-        since the last one-shot fault, and the combined time of overlapping steps.
-        """
-        views = [view for window in windows for view in window.pulse_views]
-        all_windows = [
-            *windows,
-            *views,
-            window_since(self.first_fault_ms),
-            self.one_shot_window,
-            *self.parallel_windows,
-        ]
-        _, phase_start_ms = self.phase_and_start
-        for series in self.probe_series:
-            series.set_phase(phase_start_ms, self.first_fault_ms)
-            series.retain_windows(all_windows)
-            series.update(now_ms, all_windows, until_ms)
-
-
-class _WindowEvidence:
-    """The results of all probes in one fault window, at one moment.
-
-    A window with pulsing faults is also evaluated in variants called *pulse views*. If all faults pulse together, the
-    only view includes the time between the pulses. Otherwise, each view covers only the pulses of one fault.
-    """
-
-    def __init__(self, monitor: _TaskMonitor, window: FaultWindow, now_ms: int) -> None:
-        self._monitor = monitor
-        self._window = window
-        self._now_ms = now_ms
-        self._probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
-        self._objectives = [objective for series in self._probe_series for objective in series.objectives_in(window)]
-        self._views = {
-            objective: view
-            for view in window.pulse_views
-            for series in self._probe_series
-            for objective in series.objectives_in(view)
-        }
-        self._view_window = PulseWindow.BETWEEN_PULSES if window.pulse else PulseWindow.WITHIN_PULSES
-        self._outage_continues = any(
-            objective.stats.current_outage(now_ms).measurements for objective in self._objectives
-        )
-
-    def breaches(self) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
-        """Yield each objective that is certainly breached.
-
-        The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
-        """
-        for objective in [*self._objectives, *self._views]:
-            if breach := objective.breach(self._now_ms, has_ended=self._window.has_ended):
-                yield objective, breach, self._view_window if objective in self._views else None
-
-    def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:
-        """Yield each reason why the service is not certain to have survived the window. The window must have ended."""
-        window = self._window
-        window_ms = window.active_duration_ms(window.end_ms)
-        for objective in self._objectives:
-            if reason := objective.inconclusive_reason(self._now_ms, window_ms, is_one_shot=window.is_one_shot):
-                yield reason, None
-        for objective, view in self._views.items():
-            if window.pulse or objective.stats.bad:
-                view_ms = min(window_ms, view.active_duration_ms(window.end_ms))
-                if reason := objective.inconclusive_reason(self._now_ms, view_ms, is_one_shot=False):
-                    yield reason, self._view_window
-        if window.is_one_shot:
-            # Also evaluate, as a window of its own, the time during which the target of the one-shot fault was down.
-            for series in self._probe_series:
-                for objective in series.replay(window.until_targets_returned):
-                    if window_ms < objective.tolerated_outage_ms:
-                        continue
-                    if reason := objective.inconclusive_reason(window.end_ms, window_ms, is_one_shot=True):
-                        yield reason, None
-
-    def awaits_responses(self, task: Task, *, is_inconclusive: bool) -> bool:
-        """Return whether responses that may change the outcome can still arrive."""
-        if self._now_ms - self._window.end_ms < self._grace_seconds(task, is_inconclusive=is_inconclusive) * 1000:
-            return True
-        return any(series.awaits_responses(self._now_ms, self._window) for series in self._monitor.probe_series)
-
-    def outcome(
-        self, survival: Survival, reason: SteadyStateReason | None = None, broke_in: BreachLocation | None = None
-    ) -> WindowOutcome:
-        """Return an outcome with the counts of all probes."""
-        counts = tuple(_counts_in_window(series, self._window, self._now_ms) for series in self._monitor.probe_series)
-        return WindowOutcome(survival, reason, counts, self._outage_continues, broke_in)
-
-    def _grace_seconds(self, task: Task, *, is_inconclusive: bool) -> float:
-        """Return for how long after the end of the window its evaluation is postponed."""
-        slowest_sample_seconds = SAMPLE_DELIVERY_SECONDS + slowest_probe_seconds(task)
-        if not self._window.is_one_shot:
-            return slowest_sample_seconds if is_inconclusive else 0.0
-        if (
-            is_inconclusive
-            or self._outage_continues
-            or not all(objective.stats.streak_length for objective in self._objectives)
-        ):
-            # The outage might still be in progress, and its length decides the outcome.
-            return task.orchestration.recover_within_seconds
-        has_few_measurements = any(
-            objective.stats.measurements < _MIN_ONE_SHOT_MEASUREMENTS for objective in self._objectives
-        )
-        seconds = slowest_sample_seconds if has_few_measurements else 0.0
-        if not self._monitor.series_in_phase(ProbePhase.AFTER):
-            # No probe runs during recovery, so the window must stay open long enough to catch delayed effects.
-            return max(seconds, CONFIRMATION_SECONDS)
-        return seconds
-
-
 class SteadyStateEvaluator(Evaluator):
     """The evaluator of a leader, which tracks the probes of all tasks and the traffic of their clients."""
 
     def __init__(self) -> None:
-        self._monitors: dict[str, _TaskMonitor] = {}
+        self._monitors: dict[str, TaskMonitor] = {}
         self._clients = {"": ClientTraffic()}
         """The traffic of each task's loads, keyed by task ID. The key "" holds the traffic through the proxies."""
         self._probe_assignment = ProbeAssignmentCache()
@@ -455,7 +258,7 @@ class SteadyStateEvaluator(Evaluator):
             monitor.update(
                 self._now_ms, unevaluated_windows(Progress(task, self._state.runs_of(task.id))), window.end_ms
             )
-        evidence = _WindowEvidence(monitor, window, self._now_ms)
+        evidence = WindowEvidence(monitor, window, self._now_ms)
         if breach_outcome := self._outcome_if_breached(task, window, evidence):
             return breach_outcome
         if not window.has_ended:
@@ -471,7 +274,7 @@ class SteadyStateEvaluator(Evaluator):
         return evidence.outcome(Survival.UNCLEAR, reason) if reason else evidence.outcome(Survival.SURVIVED)
 
     def _outcome_if_breached(
-        self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
+        self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
     ) -> WindowOutcome | None:
         """Return the outcome of a window in which an objective was certainly breached, and otherwise None.
 
@@ -484,7 +287,7 @@ class SteadyStateEvaluator(Evaluator):
         self,
         task: Task,
         fault_window: FaultWindow,
-        evidence: _WindowEvidence,
+        evidence: WindowEvidence,
         breach: tuple[Objective, Observation, PulseWindow | None],
     ) -> WindowOutcome:
         objective, observation, pulse_view = breach
@@ -505,7 +308,7 @@ class SteadyStateEvaluator(Evaluator):
         )
 
     def _inconclusive_reason(
-        self, task: Task, fault_window: FaultWindow, evidence: _WindowEvidence
+        self, task: Task, fault_window: FaultWindow, evidence: WindowEvidence
     ) -> DuringFaults | None:
         """Return why the service is not certain to have survived a window that has ended, or None if it is."""
         if kubelet_probes_hit := find_kubelet_probes_hit(task, fault_window.runs):
@@ -604,13 +407,13 @@ class SteadyStateEvaluator(Evaluator):
         summaries = []
         for series in monitor.probe_series:
             summary = _summarize_probe(
-                series, task.evaluation.probes, runs, _counts_in_window(series, since_first_fault, self._now_ms)
+                series, task.evaluation.probes, runs, counts_in_window(series, since_first_fault, self._now_ms)
             )
             if not task.recovering_since_ms:
                 # Adding up the counts of overlapping steps would count a request more than once, so use the counts of
                 # the window that covers all those steps. `asked` is the number of requests.
                 for window in monitor.parallel_windows:
-                    counts = _counts_in_window(series, window, self._now_ms)
+                    counts = counts_in_window(series, window, self._now_ms)
                     if counts.asked:
                         summary = replace(summary, counts_during_faults=counts)
             summaries.append(summary)
@@ -772,10 +575,10 @@ class SteadyStateEvaluator(Evaluator):
             causes.append(cause)
         return causes[0] if causes and all(causes) else None
 
-    def _monitor_for(self, task: Task) -> _TaskMonitor:
+    def _monitor_for(self, task: Task) -> TaskMonitor:
         monitor = self._monitors.get(task.id)
         if monitor is None:
-            monitor = self._monitors[task.id] = _TaskMonitor(task)
+            monitor = self._monitors[task.id] = TaskMonitor(task)
         return monitor
 
 
@@ -812,14 +615,6 @@ def _summarize_probe(
         latency_after=times_after or previous.latency_after,
         latency_limit_ms=int(series.probe.expect.get("belowMs") or 0),
     )
-
-
-def _counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> CountsUnderFaults:
-    """Return the counts of a probe in a window, taken from the objective and probing node with the most errors."""
-    all_stats = (objective.reported_stats for objective in series.objectives_in(window))
-    worst = max(all_stats, key=lambda stats: (stats.bad, stats.total))
-    outage = worst.longest_outage(now_ms)
-    return CountsUnderFaults(int(worst.total), int(worst.bad), outage.estimated_ms if outage.measurements else 0)
 
 
 def _keep_decided(

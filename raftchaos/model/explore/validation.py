@@ -313,7 +313,7 @@ def _exclude_participants(
         has_entry_probe |= probe.type == traffic.PROBE.type and not sees_participants
         adjusted_probes.append(_without_chaos_phase(probe) if sees_participants else probe)
     if not has_entry_probe:
-        adjusted_probes.append(_entry_traffic_probe(_NON_PARTICIPANTS_PROBE_NAME, probes, exploration, objectives))
+        adjusted_probes.append(_entry_traffic_probe(probes, exploration, objectives))
     if exploration.customers_share < 1:
         return tuple(adjusted_probes)
     return tuple(
@@ -322,9 +322,10 @@ def _exclude_participants(
 
 
 def _entry_traffic_probe(
-    name: str, probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
+    probes: Sequence[ResolvedProbe], exploration: Exploration, objectives: Mapping[str, Any]
 ) -> ResolvedProbe:
-    """Return a probe of the entry's traffic. Apostrophes are appended to `name` until it is unique."""
+    """Return a probe of the entry's traffic. Apostrophes are appended to its name until it is unique."""
+    name = _NON_PARTICIPANTS_PROBE_NAME
     names = {probe.name for probe in probes}
     while name in names:
         name += "'"
