@@ -19,6 +19,8 @@ HTTPS_PREFIX: Final = "https://"
 """The prefix of the address of a service that uses TLS."""
 HTTP_PREFIX: Final = "http://"
 """The prefix that explicitly selects plain HTTP, without TLS, for an address."""
+UNIX_PREFIX: Final = "unix:"
+"""The prefix of the address of a Unix socket: `unix:/PATH`, or `unix:@NAME` in the abstract namespace."""
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A host name or an IPv4 address. Underscores are allowed because Docker Compose uses them in service names."""
 _CLOUD_METADATA_ADDRESSES: Final = (
@@ -73,6 +75,14 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
         )
     has_port = re.search(r":[0-9]+$", address) and not address.endswith("]")
     return *parse_address(address if has_port else f"{address}:443", what=what), True
+
+
+def unix_socket_name(address: str) -> str | None:
+    """Return the name that `socket.connect` takes for `unix:/PATH` or `unix:@NAME`, or None for any other address."""
+    name = address.removeprefix(UNIX_PREFIX)
+    if not address.startswith(UNIX_PREFIX) or not name.startswith(("/", "@")):
+        return None
+    return f"\0{name[1:]}" if name.startswith("@") else name
 
 
 def parse_port_range(text: str, *, what: str = "the ports of a cluster") -> tuple[str, range]:

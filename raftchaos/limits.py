@@ -194,6 +194,10 @@ DEFAULT_DEADLINE: Final = 3600.0
 MAX_DEADLINE: Final = 7 * 24 * 3600.0
 MAX_LABELS: Final = 64
 MAX_PROXIES: Final = 200
+MAX_TEMPORARY_PROXIES: Final = 128
+"""The part of MAX_PROXIES that captured programs may use, so that there is always room for configured proxies."""
+TEMPORARY_PROXY_LEASE: Final = 15.0
+"""A temporary proxy is removed this long after its owner has last renewed it."""
 MAX_PROXY_NAME_LENGTH: Final = 63
 MAX_TOXICS: Final = 500
 """The maximum number of toxics (toxiproxy's word for faults) that the toxiproxy API may set on one peer.

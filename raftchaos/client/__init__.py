@@ -16,6 +16,7 @@ Responses are instances of the classes in `raftchaos.model.api`. Their fields ar
 
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
 - `tasks`, `schedules`, `access` and `analytics` add the other methods as mixins, which share the helpers in `base`.
+- `temporary_proxies` creates and renews the proxies of a program whose connections are captured.
 - `transport` implements failover and retries.
 - `endpoints` chooses how to reach a peer: by Unix socket, TLS or plain HTTP.
 - `http` provides pooled connections.
@@ -36,6 +37,7 @@ from raftchaos.client.base import Json, path_segment
 from raftchaos.client.endpoints import Credentials
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls, new_task_id
+from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.api.cluster import (
@@ -279,6 +281,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         """
         body = ProxyBody(name, listen, upstream, cluster=cluster, **files)
         return await self._post("/proxies", ProxyView, body, peer=peer or self.peers[0])
+
+    def temporary_proxies(self) -> TemporaryProxies:
+        """Return a context manager that owns temporary proxies on the first peer, which must be on this machine."""
+        return TemporaryProxies(self._transport)
 
     async def remove_proxy(self, name: str, *, peer: str | None = None) -> None:
         """Stop a proxy on `peer`, by default the first of the client's peers.

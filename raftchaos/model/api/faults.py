@@ -191,6 +191,13 @@ class ProxyView(ApiResponse, frozen=True):
     """The reasons why clients may be bypassing the proxies of the `cluster` range."""
     of_toxiproxy: bool = False
     """Whether the addresses were set through the toxiproxy API, which has no authentication."""
+    temporary: bool = False
+    """Whether the proxy exists only while the program runs whose connections it captures.
+
+    If its upstream is a Unix socket, both `listen` and `upstream` have the form `unix:PATH`.
+    """
+    listen_ipv6: str = ""
+    """The second address of a temporary proxy, for clients whose sockets support only IPv6."""
 
 
 class Proxies(ApiResponse, frozen=True):
