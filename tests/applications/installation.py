@@ -10,7 +10,7 @@ import hashlib
 import os
 import shutil
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from tests.applications.processes import ProcessGroup, SuiteError
@@ -22,6 +22,7 @@ _INSTALL_TIMEOUT_SECONDS = 900.0
 _INSTALL_COMMANDS = {
     "git": "apt-get install git",
     "initdb": "apt-get install postgresql",
+    "javac": "apt-get install default-jdk-headless",
     "micromamba": "conda install --channel conda-forge micromamba (or see https://mamba.readthedocs.io)",
     "node": "micromamba install --channel conda-forge nodejs=20",
     "npm": "micromamba install --channel conda-forge nodejs=20",
@@ -77,6 +78,18 @@ def install_from_npm(name: str) -> Path:
         processes.run([find_program("npm"), "ci", *options], timeout=_INSTALL_TIMEOUT_SECONDS)
 
     return _install_once(name, (PINS / name / "package-lock.json").read_text(), install) / "node_modules"
+
+
+def install_java_program(source: Path, jars: Sequence[Path]) -> str:
+    """Compile a program of one source file, and return the class path that runs it."""
+    libraries = os.pathsep.join(map(str, jars))
+
+    def install(processes: ProcessGroup) -> None:
+        command = [find_program("javac"), "-cp", libraries, "-d", "classes", source]
+        processes.run(command, timeout=_INSTALL_TIMEOUT_SECONDS)
+
+    classes = _install_once(source.stem, source.read_text(), install) / "classes"
+    return f"{classes}{os.pathsep}{libraries}"
 
 
 def _install_once(name: str, pins: str, install: Callable[[ProcessGroup], None]) -> Path:

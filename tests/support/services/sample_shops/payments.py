@@ -1,0 +1,60 @@
+"""The payments API of the sample shops. It stores no charge twice if the requests have the same `Idempotency-Key`."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import threading
+import uuid
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+
+class PaymentsServer(ThreadingHTTPServer):
+    """A server that answers every GET, and records every POST."""
+
+    request_queue_size = 256
+
+    def __init__(self) -> None:
+        super().__init__(("127.0.0.1", 0), _Handler)
+        self.payments: set[str] = set()
+
+
+class _Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    server: PaymentsServer
+
+    def handle(self) -> None:
+        with contextlib.suppress(ConnectionError):  # Faults reset connections.
+            super().handle()
+
+    def do_GET(self) -> None:
+        self._respond(200)
+
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.payments.add(self.headers.get("Idempotency-Key") or str(uuid.uuid4()))
+        self._respond(201)
+
+    def _respond(self, status: int) -> None:
+        body = json.dumps({"amount": 5}).encode()
+        self.send_response(status)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_message(self, *arguments: object) -> None:
+        """Log nothing."""
+
+
+@contextlib.contextmanager
+def payments_api() -> Iterator[PaymentsServer]:
+    """Serve the API in a thread for the duration of the block."""
+    with PaymentsServer() as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
