@@ -1,0 +1,52 @@
+"""The events by which a running scan reports its progress."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftchaos.model.scan.results import CheckName, Dependency, Finding, ScannedRequest
+
+
+@dataclass(frozen=True)
+class LearningStarted:
+    """The scan is about to send a request without faults, to learn its calls."""
+
+    request: str
+
+
+@dataclass(frozen=True)
+class LearningFinished:
+    """The calls of all requests are known. No fault has been injected yet."""
+
+    dependencies: tuple[Dependency, ...]
+    requests: tuple[ScannedRequest, ...]
+
+
+@dataclass(frozen=True)
+class TrialStarted:
+    """The scan is about to inject faults."""
+
+    check: CheckName | None
+    """The check that planned the trial, or None for a trial that fills the matrix."""
+    request: str
+    dependency: str
+    call: str
+    """The name of the call, or an empty string if the faults affect the whole dependency."""
+    finished_trials: int
+    planned_trials: int
+    """The number of trials in all, as far as it is known. It can change during the scan."""
+
+
+@dataclass(frozen=True)
+class FindingConfirmed:
+    """A new weakness was reproduced. Later trials may add requests and calls to the finding."""
+
+    finding: Finding
+
+
+@dataclass(frozen=True)
+class ServiceRestarting:
+    """The service has exited or has not recovered, and the scan restarts it."""
+
+
+ScanEvent = LearningStarted | LearningFinished | TrialStarted | FindingConfirmed | ServiceRestarting

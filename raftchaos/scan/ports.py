@@ -1,0 +1,48 @@
+"""What the scan runner needs from the requests that it sends, and from the service that it scans."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from raftchaos.model.scan.outcomes import Outcome
+
+
+class ScanRequest(Protocol):
+    """Something that makes a service call its dependencies: an HTTP request, a test command or a function."""
+
+    @property
+    def name(self) -> str:
+        """The name under which results list the request, such as "GET /cart". It is unique within a scan."""
+
+    @property
+    def writes(self) -> bool:
+        """Whether success tells the client that something was stored, as with POST, PUT, PATCH and DELETE."""
+
+    @property
+    def is_concurrent(self) -> bool:
+        """Whether `send` may be called again before it has returned. It is false for commands and functions."""
+
+    async def prepare(self) -> None:
+        """Do what must precede the request, such as logging in.
+
+        The runner calls this only while no fault is active, and attributes the resulting calls to no request. It does
+        so before the first `send`, after a restart of the service, and when the request keeps failing after a fault. If
+        the preparation fails, the next `send` reports that as its outcome.
+        """
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the request once, without retries, and wait at most `timeout` seconds for it to end.
+
+        The first good response is the baseline for later ones; no fault is active at that time. A failure is an
+        outcome, never an exception. If the call is canceled, it closes its connection or ends its processes.
+        """
+
+
+class ServiceProcess(Protocol):
+    """The process of a service that the scan has started."""
+
+    def exit_code(self) -> int | None:
+        """Return the exit code, or the negated number of the fatal signal, or None while the service is running."""
+
+    async def restart(self) -> None:
+        """Stop what is left of the service, and start it again. The runner then waits for a good response."""
