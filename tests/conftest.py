@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 import sys
 from collections.abc import Callable, Generator
 from pathlib import Path
@@ -21,6 +22,10 @@ settings.load_profile("raftchaos")
 # The tests start hundreds of peers. Without cached bytecode, each would spend most of its startup compiling raftchaos.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
+
+# A shell starts background jobs with SIGINT ignored, and child processes inherit that. The tests of Ctrl-C need it.
+if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 MAY_BE_MISSING = Path(__file__).parent.parent / ".ci" / "missing"
 GC_THRESHOLD = 20_000
