@@ -5,6 +5,7 @@ A *trial* is one request, or one run of a test command, with a chosen set of fau
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Any
 
 from msgspec import Meta, field
@@ -31,13 +32,25 @@ class Trace(Record, frozen=True):
     """What the proxies of a scan have seen since the previous exchange."""
 
     calls: tuple[Call, ...] = ()
-    """The calls that started or ended. A call that was still pending is reported again when it ends."""
+    """The calls that have started or changed, in the order of their IDs."""
     clients: tuple[ProxyClient, ...] = ()
     """The protocol and the client library of each proxy for which they are known so far."""
     affected: dict[str, Count] = field(default_factory=dict)
-    """How often each fault has affected traffic since its injection, by its ID.
+    """The number of calls that each fault has affected since its injection, by the fault's ID.
 
     It lists the faults that are active now, and those that this exchange has reverted.
     """
     dropped_calls: Count = 0
     """The number of calls that are missing from `calls`, because there were too many."""
+
+
+def merge_traces(traces: Sequence[Trace]) -> Trace:
+    """Combine traces, oldest first. Of several reports about the same call, fault or proxy, the last one is kept."""
+    calls = {call.id: call for trace in traces for call in trace.calls}
+    clients = {client.proxy: client for trace in traces for client in trace.clients}
+    return Trace(
+        calls=tuple(calls[call_id] for call_id in sorted(calls)),
+        clients=tuple(clients.values()),
+        affected={fault_id: count for trace in traces for fault_id, count in trace.affected.items()},
+        dropped_calls=sum(trace.dropped_calls for trace in traces),
+    )
