@@ -53,6 +53,10 @@ OTHER_CAUSES: dict[str, tuple[Situation, type[BaseReason]]] = {
         MachineOverloaded,
     ),
     "the overload begins after the fault": (Situation(HEAVY, overload=Overload(20, begins=33)), MachineOverloaded),
+    "the backlog from a fault is not worked off": (
+        Situation(Service(after=HANGS, busy_ms=5), overload=ALWAYS_BUSY),
+        MachineOverloaded,
+    ),
     "an assertion is violated": (WithRecoveryAssertion(HEAVY, overload=Overload(20, begins=33)), MachineOverloaded),
     "an earlier overload leaves no margin": (
         Situation(replace(HEAVY, under=SLOW, slow_ms=800), overload=ALWAYS_BUSY),
@@ -83,6 +87,8 @@ FAULTS_TO_BLAME = {
         replace(HEAVY, under=SLOW), steps=(Step(("latency",), ms=3000),), overload=ALWAYS_BUSY
     ),
     "a service that overloads its own machine": Situation(replace(HEAVY, spins=20)),
+    "no recovery on an idle machine": Situation(Service(after=HANGS, busy_ms=5)),
+    "wrong responses after the fault": Situation(replace(HEAVY, after=ERRORS), overload=ALWAYS_BUSY),
     "a slow service on an idle machine": Situation(Service(under=SLOW, slow_ms=800, busy_ms=600)),
 }
 

@@ -8,6 +8,8 @@ experiments often run on busy machines. It explains a breach of an objective onl
 - The experiment did not cause the overload. It did if a fault stresses the machine, or if the load rose as soon as a
   fault began, as it does when a service retries in a tight loop. Only the earlier load counts then.
 - The delay is in proportion to the response times before the faults, scaled by the growth of the load since then.
+  This is not required once the faults have ended. Requests that piled up during a fault then compete with new ones,
+  and a machine without spare capacity may never work off that backlog.
 - The injected latency does not exceed the limit on its own.
 
 A service may also be short of resources on a machine that raftchaos does not see. The sign of this is that it was too
@@ -165,6 +167,7 @@ def explain_slowness(
         nodes: The nodes whose machines can delay these requests.
     """
     first_fault_ms = min(run.active_ms for run in runs)
+    faults_had_ended = all(0 < run.ended_ms <= slowness.since_ms for run in runs)
     for node in nodes:
         load = history.average(node, slowness.since_ms, slowness.until_ms + _READING_INTERVAL_MS)
         if load is None:
@@ -174,7 +177,8 @@ def explain_slowness(
             load = HostLoad(min(load.slowdown, earlier_load.slowdown), min(load.loop_lag_ms, earlier_load.loop_lag_ms))
         expected_ms = slowness.usual_ms * max(1, load.slowdown / max(1, baseline_load.slowdown))
         expected_ms += max(0, load.loop_lag_ms - baseline_load.loop_lag_ms)
-        if _is_overloaded(load) and slowness.delay_ms <= _DELAY_VARIATION_FACTOR * expected_ms:
+        is_proportionate = slowness.delay_ms <= _DELAY_VARIATION_FACTOR * expected_ms
+        if _is_overloaded(load) and (is_proportionate or faults_had_ended):
             return MachineOverloaded(node, round(load.slowdown, 1), load.loop_lag_ms)
     if slowness.delay_ms <= _DELAY_VARIATION_FACTOR * slowness.usual_ms:
         return slowness.slow_baseline
