@@ -10,6 +10,7 @@ Modules defer slow imports to the functions that need them, because imports take
 - `connection` calls a peer, and `contexts` stores the credentials for those calls.
 - `files` reads experiments and writes reports; `csv_readings` reads time series.
 - `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
+- `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `local_peer` starts a peer in the background for a user who has no cluster.
 - `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
 

@@ -1,4 +1,4 @@
-"""The local peer (a raftchaos server) that `raftchaos run` starts in the background for a user who has no cluster.
+"""The local peer (a raftchaos server) that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
 user's service is connected to the peer's proxies.
@@ -52,7 +52,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
 
     Args:
         peers: The value of `--peer`.
-        files: The experiment files. The peer's configuration file is searched for near the first one.
+        files: The experiment files, if any. The peer's configuration file is searched for near the first one.
         no_start_reason: If not empty, starting a peer is forbidden, and this text gives the reason in the error.
 
     Raises:
@@ -133,8 +133,10 @@ def _find_config(files: Sequence[Path]) -> Path | None:
     The search covers the folder of the first experiment, the folders just above it, and `./chaos`. A file that other
     users could replace is ignored.
     """
-    first_path = files[0].absolute()
-    folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], Path("chaos").absolute()]
+    folders = [Path("chaos").absolute()]
+    if files:
+        first_path = files[0].absolute()
+        folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], *folders]
     candidates = (folder / "peer.yaml" for folder in folders)
     config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
     current_folder = Path.cwd()

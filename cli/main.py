@@ -55,7 +55,7 @@ COMMON_COMMANDS: dict[str, str] = {
 }
 OTHER_COMMANDS: dict[str, str] = {
     "doctor": "Show what does not work on this machine, and how to fix it.",
-    "exec": "Run a program whose HTTPS calls go through the proxies of the peer.",
+    "exec": "Run a program whose connections go through the proxies of the peer.",
     "node": "List, show, drain, promote and remove nodes; create a cluster from a survivor.",
     "schedule": "List, show, suspend, resume, trigger and delete scheduled experiments.",
     "scenario": "List and show the experiments that come with raftchaos.",

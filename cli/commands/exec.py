@@ -1,4 +1,4 @@
-"""`raftchaos exec`: run a program whose calls to external services go through raftchaos proxies.
+"""`raftchaos exec`: run a program whose connections go through raftchaos proxies.
 
 The proxies belong to the *peer* (raftchaos server) on this machine. A proxy's *upstream* is the service to which it
 forwards connections.
@@ -6,15 +6,17 @@ forwards connections.
 
 from __future__ import annotations
 
+import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from raftchaos.address import is_ip_address, is_loopback, parse_address, parse_service
+from raftchaos.address import describe_address_change, is_ip_address, is_loopback, parse_address, parse_service
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
-from raftchaos.errors import NotFound, UsageError
+from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.faults import ProxyView
@@ -34,27 +36,48 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="CA bundle that the program uses instead of the system's, such as one shipped in a package. May be repeated.",
 )
+@click.option(
+    "--host",
+    "hosts",
+    metavar="NAME[:PORT]",
+    multiple=True,
+    help="Also put a proxy in front of this host, although it is remote or behind a tunnel. May be repeated.",
+)
 @peer_option
-def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) -> None:
-    """Run a program whose HTTPS calls go through the proxies of the peer on this machine.
+def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[str, ...], peers: str) -> int:
+    """Run a program whose connections go through the proxies of the peer on this machine.
 
-    This applies to every service whose proxy was added with `--certificate auto`. The service's host name resolves to
-    the proxy, and the program trusts the proxy's certificate. Other connections and other programs are not affected.
-
-    A proxy without a certificate is also used if it has its own loopback address and the same port as its service. It
-    passes TLS through, so the program sees the service's own certificate; connection-level faults still work.
+    The program needs no changes. Each server on this machine gets a proxy when the program first connects to it, and
+    the proxy's name is printed. Experiments can use that name for as long as the program runs. Connections to other
+    machines pass untouched, unless you name them with --host or have added a proxy for them.
 
     \b
     Examples:
-      raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto
-      raftchaos proxy add bank 127.1.0.2:443 api.bank.example:443
       raftchaos exec -- python shop.py
+      raftchaos exec --host api.stripe.com -- npm start
     """
-    from raftchaos.subprocesses.host_override import exec_with_overrides
+    from raftchaos.capture.unavailable import CaptureUnavailable
+    from raftchaos.cli.captured_command import exit_like, note, run_captured
+    from raftchaos.cli.local_peer import ensure_peer
 
+    peers = ensure_peer(peers, ())
     # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
     # fall back to a stored login, which may be for another cluster.
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
+    if not any(proxy.own_certificate for proxy in proxies):
+        try:
+            code = call_peer(peers, lambda client: run_captured(client, program, hosts), allow_fallback=False)
+            return exit_like(code)
+        except CaptureUnavailable as error:
+            note(f"{error.message}; only the proxies that you have added are used")
+    return _exec_without_capture(program, [proxy for proxy in proxies if not proxy.temporary], ca_files)
+
+
+def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], ca_files: Sequence[Path]) -> NoReturn:
+    """Replace this process with the program, and point host names at the proxies that can stand in for a whole host."""
+    from raftchaos.cli.captured_command import note
+    from raftchaos.subprocesses.host_override import exec_command, exec_with_overrides
+
     # Exclude the proxies that were created through the toxiproxy-compatible API (`of_toxiproxy`). That API has no
     # authentication, so any local user could use it to redirect a host to their own listener. `own_certificate` is the
     # certificate that the peer issued for `--certificate auto`, or empty.
@@ -62,10 +85,11 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], peers: str) ->
         proxy for proxy in proxies if not proxy.of_toxiproxy and (proxy.own_certificate or _can_relay_whole_host(proxy))
     ]
     if not usable_proxies:
-        raise NotFound(
-            "the peer has no proxy that can transparently replace a service",
-            hint="`raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto`",
-        )
+        for proxy in proxies:
+            note(f"to use the proxy {proxy.name}, connect to {describe_address_change(proxy.listen, proxy.upstream)}")
+        if not proxies:
+            note("the peer has no proxies; add one with `raftchaos proxy add NAME LISTEN UPSTREAM`")
+        exec_command(program, os.environ)
     overrides: dict[str, str] = {}  # Maps the host name of each upstream to the address of its proxy.
     for proxy in usable_proxies:
         host = parse_service(proxy.upstream)[0].lower()

@@ -17,32 +17,8 @@ from typing import Final, NamedTuple
 import psutil
 
 from raftchaos.address import format_address, is_loopback, is_wildcard
+from raftchaos.well_known_services import SERVICES_BY_PORT, service_for_server
 
-SERVICES_BY_PORT: Final = {
-    389: "LDAP",
-    1433: "SQL Server",
-    1521: "Oracle",
-    2181: "ZooKeeper",
-    2379: "etcd",
-    3306: "MySQL",
-    3900: "S3",  # Garage
-    4222: "NATS",
-    5432: "PostgreSQL",
-    5672: "RabbitMQ",
-    6379: "Redis",
-    8123: "ClickHouse",
-    8333: "S3",  # SeaweedFS
-    9000: "S3",  # MinIO, whose port most other S3 servers have adopted
-    9042: "Cassandra",
-    9092: "Kafka",
-    9200: "Elasticsearch",
-    11211: "Memcached",
-    26379: "Redis Sentinel",
-    27017: "MongoDB",
-}
-"""Well-known services by their default port."""
-_S3_PROGRAMS: Final = ("minio", "weed", "garage", "moto_server")
-"""The programs that provide the API of Amazon S3."""
 MAX_SUGGESTIONS: Final = 9
 """The maximum number of dependencies to suggest. Users do not read a longer list."""
 _FIRST_EPHEMERAL_PORT: Final = 32_768
@@ -119,8 +95,8 @@ def _normalize_address(address: tuple[str, int]) -> TcpAddress:
 def service_for_program(program: str) -> str:
     """Return the well-known service that a program provides, such as "Redis" for redis-server, or "" if unknown."""
     program_name = program.lower()
-    if program_name in _S3_PROGRAMS:
-        return "S3"
+    if service := service_for_server([program_name]):
+        return service
     matches = (
         service
         for service in SERVICES_BY_PORT.values()

@@ -12,10 +12,10 @@ from typing import Final
 
 from raftchaos.address import HTTP_PREFIX, parse_service
 from raftchaos.model.spec.application import ApplicationRequest
-from raftchaos.onboarding.dependencies import SERVICES_BY_PORT
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, DEFAULT_BELOW_MS, PlannedProxy
 from raftchaos.onboarding.recorded import Json
 from raftchaos.onboarding.service import Service
+from raftchaos.well_known_services import SERVICES_BY_PORT
 
 EXPLORATION_NAME: Final = "weak-spots"
 _HTTP_SERVICES: Final = ("", "Elasticsearch", "ClickHouse", "S3")

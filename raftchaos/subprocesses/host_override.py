@@ -84,13 +84,16 @@ def exec_with_overrides(
     for host, address in hosts.items():
         _check_resolution(host, address)
     no_proxy = ",".join(filter(None, [os.environ.get("no_proxy") or os.environ.get("NO_PROXY"), *hosts]))
+    exec_command(command, {**os.environ, **bundle_variables, "no_proxy": no_proxy, "NO_PROXY": no_proxy})
+
+
+def exec_command(command: Sequence[str], environment: Mapping[str, str]) -> NoReturn:
+    """Replace this process with a command. Raises UsageError if it cannot be started."""
     # Python ignores these signals. Restore their default actions, or the command would ignore them too.
     for signal_number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(signal_number, signal.SIG_DFL)
     try:
-        os.execvpe(
-            command[0], list(command), {**os.environ, **bundle_variables, "no_proxy": no_proxy, "NO_PROXY": no_proxy}
-        )
+        os.execvpe(command[0], list(command), environment)
     except OSError as error:
         raise UsageError(f"cannot start {command[0]}: {error.strerror}") from None
 

@@ -1,8 +1,8 @@
-"""The seccomp(2) filter of a sandboxed process. The filter is an allowlist of system calls.
+"""seccomp(2) filters: the allowlist of a sandboxed process, and a filter that reports one system call to a supervisor.
 
-The process can compute, wait, and use the connections that it was given. It cannot open files, start processes, send
-signals or make new connections. A system call that is not on the allowlist fails with ENOSYS, as if the kernel did not
-implement it.
+A sandboxed process can compute, wait, and use the connections that it was given. It cannot open files, start processes,
+send signals or make new connections. A system call that is not on the allowlist fails with ENOSYS, as if the kernel did
+not implement it.
 """
 
 from __future__ import annotations
@@ -114,6 +114,7 @@ _ARCH_OFFSET = 4
 _ARGUMENTS_OFFSET = 16
 # Return values of the filter
 _RET_ALLOW = 0x7FFF_0000
+_RET_USER_NOTIF = 0x7FC0_0000
 _RET_KILL_PROCESS = 0x8000_0000
 _RET_ENOSYS = 0x0005_0000 | 38  # SECCOMP_RET_ERRNO | ENOSYS
 
@@ -123,20 +124,50 @@ _ARGUMENT_BYTES: Final = 8
 
 def install_filter() -> None:
     """Irreversibly restrict all threads of this process to the allowed system calls. Raises OSError."""
-    architecture = _ARCHITECTURES.get(platform.machine())
-    if architecture is None or struct.calcsize("P") != 8:
+    load_program(b"".join(_build_program(_require_architecture())), _SECCOMP_FILTER_FLAG_TSYNC)
+
+
+def current_architecture() -> _Architecture | None:
+    """Return the architecture of this process, or None if its system call numbers are unknown."""
+    return _ARCHITECTURES.get(platform.machine()) if struct.calcsize("P") == 8 else None
+
+
+def _require_architecture() -> _Architecture:
+    architecture = current_architecture()
+    if architecture is None:
         raise OSError(0, f"raftchaos has no list of system calls for {platform.machine()}")
-    program = b"".join(_build_program(architecture))
+    return architecture
+
+
+def notifying_program(numbers: tuple[int, int]) -> bytes:
+    """Return a filter that reports one system call to a supervisor, given its numbers on x86_64 and aarch64."""
+    architecture = _require_architecture()
+    instructions = (
+        _instruction(_BPF_LOAD, _ARCH_OFFSET),
+        _instruction(_BPF_JUMP_IF_EQUAL, architecture.audit_arch, jump_if_false=3),
+        _instruction(_BPF_LOAD, _SYSCALL_NUMBER_OFFSET),
+        _instruction(_BPF_JUMP_IF_EQUAL, numbers[architecture.column], jump_if_false=1),
+        _instruction(_BPF_RETURN, _RET_USER_NOTIF),
+        _instruction(_BPF_RETURN, _RET_ALLOW),
+    )
+    return b"".join(instructions)
+
+
+def load_program(program: bytes, flags: int) -> int:
+    """Install a filter, and return the descriptor for its notifications if `flags` ask for one. Raises OSError."""
     program_buffer = ctypes.create_string_buffer(program, len(program))
     instruction_count = len(program) // _INSTRUCTION_BYTES
     sock_fprog = ctypes.create_string_buffer(
         struct.pack("HxxxxxxP", instruction_count, ctypes.addressof(program_buffer))
     )
     libc = ctypes.CDLL(None, use_errno=True)
-    seccomp_number = _SYS_SECCOMP[architecture.column]
-    if libc.syscall(seccomp_number, _SECCOMP_SET_MODE_FILTER, _SECCOMP_FILTER_FLAG_TSYNC, sock_fprog) != 0:
+    seccomp_number = _SYS_SECCOMP[_require_architecture().column]
+    result: int = libc.syscall(seccomp_number, _SECCOMP_SET_MODE_FILTER, flags, sock_fprog)
+    # With TSYNC, a positive result is the ID of a thread that did not get the filter.
+    if result < 0 or (result > 0 and flags & _SECCOMP_FILTER_FLAG_TSYNC):
         error_number = ctypes.get_errno()
         raise OSError(error_number, f"seccomp: {os.strerror(error_number)}")
+    return result
 
 
 def _build_program(architecture: _Architecture) -> Iterator[bytes]:

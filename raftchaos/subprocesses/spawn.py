@@ -162,6 +162,14 @@ def start(command: Sequence[str], environment: Mapping[str, str], **options: Any
     return subprocess.Popen(_resolve_command(command), env=environment, **_with_safe_defaults(options))
 
 
+def start_user_command(command: Sequence[bytes], environment: Mapping[bytes, bytes], **options: Any) -> Process:
+    """Start a command that the user has typed, as a shell would: the whole `PATH` is searched. Raises OSError.
+
+    The peer never calls this.
+    """
+    return subprocess.Popen(command, env=environment, **options)
+
+
 async def start_async(
     command: Sequence[str], environment: Mapping[str, str], **options: Any
 ) -> asyncio.subprocess.Process:

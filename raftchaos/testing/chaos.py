@@ -6,17 +6,21 @@ All methods block, and can be called from synchronous and asynchronous tests ali
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from raftchaos.capture.process import ProcessOptions, Stream
+from raftchaos.capture.unavailable import CaptureUnavailable
+from raftchaos.testing.captured_command import CapturedCommand, run_captured
 from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
     from raftchaos.testing.explore import ProxyFaultFactory, WeakSpots
 
-__all__ = ["Chaos", "Fault", "Proxy", "UntouchedFault"]
+__all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "Proxy", "UntouchedFault"]
 
 
 class Chaos(FaultInjector):
@@ -53,6 +57,37 @@ class Chaos(FaultInjector):
             self._open_proxies.remove(proxy)
             self._revert_abandoned_tasks()
             self.call_api(lambda client: client.remove_proxy(unique_name))
+
+    @contextmanager
+    def exec(
+        self,
+        command: Sequence[str | Path],
+        *,
+        hosts: Iterable[str] = (),
+        env: Mapping[str, str] | None = None,
+        cwd: str | Path | None = None,
+        stdout: Stream = None,
+        stderr: Stream = None,
+    ) -> Iterator[CapturedCommand]:
+        """Run a program for the duration of the block, with a proxy in front of each local server that it connects to.
+
+        The program needs no changes; see docs/capture.md. The block's end stops it with all of its descendants.
+
+        Args:
+            hosts: Further destinations that get a proxy, as HOST or HOST:PORT.
+            env: The program's whole environment. The default is that of the test.
+            stdout: An open file for the program's output. By default, pytest captures it. `stderr` is similar.
+
+        Raises:
+            CaptureUnavailable: This machine does not support capture.
+            UsageError: The program cannot be started, or a host is invalid.
+        """
+        options = ProcessOptions(env, None if cwd is None else Path(cwd), stdout=stdout, stderr=stderr)
+        with run_captured(self, list(map(str, command)), hosts, options) as captured_command:
+            try:
+                yield captured_command
+            finally:
+                self._revert_abandoned_tasks()
 
     def explore(
         self,

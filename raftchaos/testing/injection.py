@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from raftchaos.address import parse_address
+from raftchaos.address import UNIX_PREFIX, parse_address
 from raftchaos.client import Client
 from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
@@ -49,7 +49,7 @@ class UntouchedFault(UserWarning):
     """A warning that a fault affected nothing, so the test did not exercise the intended failure."""
 
 
-class _RealTimeLoop(asyncio.SelectorEventLoop):
+class RealTimeLoop(asyncio.SelectorEventLoop):
     """An event loop whose clock keeps running while a test freezes time, for example with freezegun."""
 
     time = staticmethod(time.monotonic)
@@ -124,7 +124,7 @@ class FaultInjector:
                 return await request(client)
 
         def run_in_new_loop() -> T:
-            with asyncio.Runner(loop_factory=_RealTimeLoop) as runner:
+            with asyncio.Runner(loop_factory=RealTimeLoop) as runner:
                 return runner.run(send_request())
 
         with ThreadPoolExecutor(1, "raftchaos") as pool:
@@ -145,7 +145,7 @@ class Proxy:
         """The name that the test chose."""
         self.address = address
         """The HOST:PORT to which the program under test connects."""
-        self.host, self.port = parse_address(address)
+        self.host, self.port = ("", 0) if address.startswith(UNIX_PREFIX) else parse_address(address)
         self._injector = injector
 
     def __getattr__(self, type_: str) -> Callable[..., AbstractContextManager[Fault]]:

@@ -1,17 +1,32 @@
-"""Tests of `raftchaos exec`: which host names it redirects to the proxies of its peer."""
+"""Tests of `raftchaos exec`: which host names it redirects to the proxies of its peer where capture is unavailable."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+import click
 import pytest
 
 from raftchaos.api.views import proxy_view
+from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
+from raftchaos.cli import captured_command, local_peer
 from raftchaos.cli.commands import exec as program
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses import host_override
 from tests.support.cli import CliResult
+
+
+@pytest.fixture(autouse=True)
+def _without_capture(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make capture unavailable, and start neither a peer nor a program."""
+
+    def refuse(*_: object) -> None:
+        raise CaptureUnavailable(UnavailableReason.OLD_KERNEL)
+
+    monkeypatch.setattr(captured_command, "exit_like", refuse)
+    monkeypatch.setattr(local_peer, "ensure_peer", lambda peers, _: peers)
+    monkeypatch.setattr(host_override, "exec_command", lambda *_: click.get_current_context().exit(0))
 
 
 def proxy(listen: str, upstream: str, own_certificate: str = "") -> ProxyView:
@@ -43,8 +58,8 @@ def test_only_hosts_with_a_suitable_proxy_are_redirected(
     monkeypatch.setattr(program, "call_peer", lambda *_, **__: [proxy(listen, upstream, own_certificate)])
     monkeypatch.setattr(host_override, "exec_with_overrides", lambda *args: exec_arguments.extend(args))
     result = raftchaos("exec", "--", "true")
-    assert (result.code == 0) is (overrides is not None)
-    assert overrides is None or exec_arguments[1] == overrides
+    assert result.code == 0
+    assert (exec_arguments[1] if exec_arguments else None) == overrides
 
 
 def test_all_ports_of_a_host_are_at_one_address(

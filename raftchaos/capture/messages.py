@@ -1,0 +1,93 @@
+"""The messages between a supervisor and the process that started it, its *client*."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.capture.unavailable import UnavailableReason
+from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.records.record import Record
+
+MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024
+"""More than the kernel allows for a command with its environment, which is the largest message."""
+
+
+class Start(Record, frozen=True, tag=True):
+    """The client's first message. It holds bytes, because arguments and variables need not be valid UTF-8."""
+
+    command: tuple[bytes, ...]
+    environment: tuple[tuple[bytes, bytes], ...]
+    directory: bytes
+    inherited_fds: tuple[int, ...]
+    is_captured: bool
+    is_foreground: bool
+
+
+class Route(Record, frozen=True):
+    """Where the connections to a destination go. Without a proxy, they go to the destination itself."""
+
+    proxy: str = ""
+    """The address at which the proxy listens."""
+    proxy_ipv6: str = ""
+    """The proxy's address for sockets that support only IPv6, if it has one."""
+    reason: UntouchedReason | None = None
+    """Why the destination is untouched. It is None if there is nothing to report, as when the destination refuses."""
+    is_reusable: bool = False
+    """Whether the route holds for as long as the same sockets listen at the destination and at the proxy."""
+
+
+class RouteAnswer(Record, frozen=True, tag=True):
+    """The answer to the `RouteQuery` with the same ID."""
+
+    id: int
+    route: Route
+
+
+class ForwardSignal(Record, frozen=True, tag=True):
+    """A signal that the client has received on behalf of the command."""
+
+    number: int
+
+
+class Stop(Record, frozen=True, tag=True):
+    """A request to send SIGTERM to all processes, and SIGKILL after the grace period."""
+
+    grace_seconds: float
+
+
+class Started(Record, frozen=True, tag=True):
+    """The command is running."""
+
+    pid: int
+
+
+class StartFailed(Record, frozen=True, tag=True):
+    """The command was not started, either because capture is unavailable or because of an OS error."""
+
+    unavailable: UnavailableReason | None = None
+    error_number: int = 0
+
+
+class RouteQuery(Record, frozen=True, tag=True):
+    """A question about the destination of a suspended `connect()`."""
+
+    id: int
+    destination: str
+
+
+class PassedUntouched(Record, frozen=True, tag=True):
+    """A report of one connection that got no proxy."""
+
+    destination: str
+    reason: UntouchedReason
+
+
+class Exited(Record, frozen=True, tag=True):
+    """The command has exited. Its descendants may still be running."""
+
+    code: int
+    """The exit code, or the negated number of the fatal signal."""
+
+
+ClientMessage = Start | RouteAnswer | ForwardSignal | Stop
+SupervisorMessage = Started | StartFailed | RouteQuery | PassedUntouched | Exited

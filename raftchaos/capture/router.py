@@ -1,0 +1,297 @@
+"""The router: it gathers the facts about a destination, asks the policy, and finds or creates the proxy."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import time
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import dataclass, replace
+from typing import Final
+
+from raftchaos.address import format_address, is_ip_address, parse_address, parse_service, unix_socket_name
+from raftchaos.capture import policy
+from raftchaos.capture.addresses import canonical_host, split_address
+from raftchaos.capture.hosts import HostPattern, HostResolver, Prober, Reachability
+from raftchaos.capture.listeners import Listener, ListenerTable, is_local_host
+from raftchaos.capture.messages import Route
+from raftchaos.capture.owners import Ownership, find_ownership
+from raftchaos.capture.process import SupervisedProcess
+from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
+from raftchaos.client import Client
+from raftchaos.client.temporary_proxies import TemporaryProxies
+from raftchaos.errors import Forbidden, RaftchaosError, Refused, Unreachable
+from raftchaos.model.api.faults import ProxyView
+from raftchaos.model.api.temporary_proxies import DatabaseProtocol
+from raftchaos.model.scan.results import UntouchedDestination
+from raftchaos.model.scan.untouched import UntouchedReason
+
+_PEER_TIMEOUT_SECONDS: Final = 4.0
+"""The longest time for which a `connect()` waits for the peer."""
+_PEER_RETRY_SECONDS: Final = 15.0
+"""After the peer has timed out, connections do not wait for it again for this long."""
+_MAX_UNTOUCHED_PER_REASON: Final = 50
+"""The limit applies to each reason, so that the many ports of a test suite do not displace a remote database."""
+_MAX_CACHED_OWNERS: Final = 256
+_DATABASE_PROTOCOLS: Final[dict[str, DatabaseProtocol]] = {"PostgreSQL": "postgresql", "MySQL": "mysql"}
+_LOCALHOST: Final = frozenset({"127.0.0.1", "::1"})
+_NO_PROXY: Final = Route(reason=UntouchedReason.NO_PROXY)
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class CapturedDependency:
+    """A server whose connections go through a proxy."""
+
+    proxy: str
+    """The name of the proxy, by which faults refer to it."""
+    address: str
+    """The address of the server."""
+    label: str
+    """The name that was asked for. The proxy has a number after it if the peer already had a proxy of that name."""
+    listen: str
+    """The address of the proxy."""
+
+
+CaptureEvent = CapturedDependency | UntouchedDestination
+"""The first connection to a dependency or to an untouched destination."""
+
+
+class Router:
+    """Chooses the routes for the commands of one `Capture`, and records the results."""
+
+    def __init__(
+        self,
+        client: Client,
+        proxies: TemporaryProxies,
+        hosts: Sequence[HostPattern],
+        processes: Sequence[SupervisedProcess],
+        on_event: Callable[[CaptureEvent], None],
+    ) -> None:
+        self.dependencies: dict[str, CapturedDependency] = {}
+        """The dependencies by the name of their proxy."""
+        self.untouched: Counter[tuple[str, UntouchedReason]] = Counter()
+        """The number of connections by destination and reason."""
+        self._client = client
+        self._proxies = proxies
+        self._hosts = hosts
+        self._processes = processes
+        self._on_event = on_event
+        self._listeners = ListenerTable()
+        self._resolver = HostResolver()
+        self._prober = Prober()
+        self._configured_proxies: dict[HostPattern, ProxyView] = {}
+        self._proxies_by_address: dict[str, ProxyView] = {}
+        self._ownerships: dict[Listener, asyncio.Future[Ownership]] = {}
+        self._decisions: dict[str, policy.Dependency] = {}
+        """What the policy said about each temporary proxy's server, by the name of the proxy."""
+        self._creation_lock = asyncio.Lock()
+        self._peer_address = ""
+        self._peer_retry_at = -math.inf
+
+    async def prepare(self) -> None:
+        """Learn the peer's proxies, and resolve the names of hosts.
+
+        Raises:
+            CaptureUnavailable: The peer does not listen on this machine.
+            RaftchaosError: The peer does not respond.
+        """
+        proxies = await self._client.proxies()
+        self._peer_address = _connectable_address(self._client.peers[0].rpartition("/")[2])
+        if not self._peer_address or self._listeners.find(self._peer_address) is None:
+            raise CaptureUnavailable(UnavailableReason.PEER_ELSEWHERE)
+        # Any local user can create a proxy through the toxiproxy API, and must not get this program's connections.
+        configured = [proxy for proxy in proxies if proxy.upstream and not (proxy.temporary or proxy.of_toxiproxy)]
+        self._proxies_by_address = {_connectable_address(proxy.listen): proxy for proxy in configured}
+        self._configured_proxies = {}
+        for proxy in configured:
+            host, port, is_https = parse_service(proxy.upstream)
+            # A proxy that adds or removes TLS expects other clients than its upstream does.
+            if not is_https and not proxy.certificate and _connectable_address(proxy.listen):
+                self._configured_proxies.setdefault(HostPattern(host.lower(), port), proxy)
+        await self._resolver.add([*self._hosts, *self._configured_proxies])
+
+    async def close(self) -> None:
+        """End the work in the background."""
+        await self._prober.close()
+        await self._resolver.close()
+        self._listeners.close()
+
+    def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
+        """Count a connection that got no proxy."""
+        if (destination, reason) not in self.untouched:
+            if sum(known_reason == reason for _, known_reason in self.untouched) >= _MAX_UNTOUCHED_PER_REASON:
+                return
+            self._on_event(UntouchedDestination(destination, reason, 1))
+        self.untouched[destination, reason] += 1
+
+    async def route(self, address: str) -> Route:
+        """Return where a connection to an address goes."""
+        if (proxy := self._proxies_by_address.get(address)) is not None:
+            self._record_dependency(proxy)  # The program is configured to use this proxy.
+            return Route(is_reusable=True)
+        if address == self._peer_address:
+            return Route(reason=UntouchedReason.RAFTCHAOS, is_reusable=True)
+        destination = await self._examine(address)
+        proxy = self._find_configured_proxy(address)
+        decision = policy.decide(destination)
+        if isinstance(decision, UntouchedReason) and proxy is None:
+            may_be_named_later = not destination.is_local and bool(self._hosts or self._configured_proxies)
+            return Route(reason=decision, is_reusable=not may_be_named_later)
+        if not destination.has_listener:
+            # A destination that does not accept is left to the kernel, so that the caller gets the real error.
+            reachability = await self._prober.check(address)
+            if reachability is not Reachability.ACCEPTS:
+                return Route(reason=UntouchedReason.NO_ANSWER if reachability is Reachability.SILENT else None)
+        try:
+            if proxy is None:
+                assert isinstance(decision, policy.Dependency)
+                proxy = await self._temporary_proxy(address, destination, decision)
+            return await self._route_through(proxy, is_reusable=destination.has_listener)
+        except (Forbidden, Refused) as error:
+            log.warning("the peer refuses a proxy for %s: %s", address, error)
+            return Route(reason=UntouchedReason.NO_PROXY, is_reusable=destination.has_listener)
+        except RaftchaosError as error:
+            log.debug("there is no proxy for %s: %s", address, error)
+            return _NO_PROXY
+
+    # ---- Facts about a destination
+
+    async def _examine(self, address: str) -> policy.Destination:
+        if (path := unix_socket_name(address)) is not None:
+            destination = policy.Destination(path=path)
+        else:
+            host, port = split_address(address)
+            destination = policy.Destination(host, port, is_local=is_local_host(host))
+        if not destination.is_local and not self._named_as(address) and self._find_configured_proxy(address) is None:
+            await self._resolver.refresh()
+        destination = replace(destination, named_as=self._named_as(address))
+        listener = self._listeners.find(address) if destination.is_local else None
+        if listener is None:
+            return replace(destination, has_listener=False)
+        ownership = await self._find_ownership(address, listener)
+        running = [process for process in self._processes if process.supervisor_pid is not None]
+        return replace(
+            destination,
+            owner=ownership.owner,
+            possible_owners=ownership.possible_owners,
+            is_descendant=any(process.supervisor_pid in ownership.lineage for process in running),
+            is_command=any(process.pid in ownership.lineage[:1] for process in running),
+        )
+
+    def _named_as(self, address: str) -> str:
+        return next((pattern.host for pattern in self._hosts if self._resolver.matches(pattern, address)), "")
+
+    def _find_configured_proxy(self, address: str) -> ProxyView | None:
+        for upstream, proxy in self._configured_proxies.items():
+            if self._resolver.matches(upstream, address):
+                return proxy
+        return None
+
+    async def _find_ownership(self, address: str, listener: Listener) -> Ownership:
+        if listener not in self._ownerships:
+            if len(self._ownerships) >= _MAX_CACHED_OWNERS:
+                del self._ownerships[next(iter(self._ownerships))]
+            self._ownerships[listener] = asyncio.ensure_future(asyncio.to_thread(find_ownership, address, listener))
+        return await asyncio.shield(self._ownerships[listener])
+
+    # ---- Proxies
+
+    async def _temporary_proxy(
+        self, address: str, destination: policy.Destination, decision: policy.Dependency
+    ) -> ProxyView:
+        """Return the temporary proxy for a dependency, and create it if necessary."""
+        upstream = address if destination.is_local else format_address(destination.named_as, destination.port)
+        if (proxy := self._proxies.get(upstream)) is not None:
+            return proxy
+        async with self._waiting_for_peer(), self._creation_lock:
+            proxy = self._proxies.get(upstream) or await self._find_proxy_of_same_server(address, destination)
+            if proxy is not None:
+                return proxy
+            if (name := self._find_vacant_proxy(destination, decision)) is not None:
+                proxy = await self._proxies.redirect(name, upstream)
+            else:
+                database = _DATABASE_PROTOCOLS.get(decision.service, "")
+                proxy = await self._proxies.open(decision.name, upstream, database=database)
+            self._decisions[proxy.name] = decision
+            self._record_dependency(proxy)
+            return proxy
+
+    def _open_proxies(self) -> list[ProxyView]:
+        proxies = (self._proxies.get(dependency.address) for dependency in self.dependencies.values())
+        return [proxy for proxy in proxies if proxy is not None and proxy.name in self._decisions]
+
+    async def _find_proxy_of_same_server(self, address: str, destination: policy.Destination) -> ProxyView | None:
+        """Return the proxy for another address of the same local server, such as `::1` for `127.0.0.1`."""
+        if destination.path or not destination.is_local:
+            return None
+        listener = self._listeners.find(address)
+        ownership = Ownership() if listener is None else await self._find_ownership(address, listener)
+        for proxy in self._open_proxies():
+            if not proxy.upstream.endswith(f":{destination.port}") or not _connectable_address(proxy.upstream):
+                continue
+            other_host, _ = split_address(proxy.upstream)
+            other_listener = self._listeners.find(proxy.upstream)
+            if listener is None or other_listener is None:
+                continue
+            if other_listener == listener or other_listener.inode in ownership.socket_inodes:
+                return proxy
+            # Docker has one forwarding process for each address family, and other owners may be hidden.
+            is_opaque = ownership.owner is None or policy.is_container(destination)
+            if is_opaque and other_listener.uid == listener.uid and {other_host, destination.host} == _LOCALHOST:
+                return proxy
+        return None
+
+    def _find_vacant_proxy(self, destination: policy.Destination, decision: policy.Dependency) -> str | None:
+        """Return the name of the proxy that an earlier, now stopped instance of this server had, if there is one."""
+        if not decision.may_move:
+            return None
+        for proxy in self._open_proxies():
+            is_same_kind = (unix_socket_name(proxy.upstream) is not None) == bool(destination.path)
+            if is_same_kind and self._decisions[proxy.name] == decision and not self._listeners.find(proxy.upstream):
+                return proxy.name
+        return None
+
+    async def _route_through(self, proxy: ProxyView, *, is_reusable: bool) -> Route:
+        listen = proxy.listen if proxy.temporary else _connectable_address(proxy.listen)
+        if self._listeners.find(listen) is None:
+            # Either the proxy is gone, or a fault has closed its port and the caller is meant to notice that.
+            async with self._waiting_for_peer():
+                current_proxies = await self._client.proxies()
+            if not any(
+                (current.name, current.listen) == (proxy.name, proxy.listen) and current.stats is not None
+                for current in current_proxies
+            ):
+                return _NO_PROXY
+        self._record_dependency(proxy)
+        return Route(listen, proxy.listen_ipv6, is_reusable=is_reusable)
+
+    @contextlib.asynccontextmanager
+    async def _waiting_for_peer(self) -> AsyncIterator[None]:
+        """Limit the time that the block takes. Raise Unreachable at once if the peer is known to be down."""
+        if self._listeners.find(self._peer_address) is None or time.monotonic() < self._peer_retry_at:
+            raise Unreachable("the peer is down")
+        try:
+            async with asyncio.timeout(_PEER_TIMEOUT_SECONDS):
+                yield
+        except TimeoutError:
+            self._peer_retry_at = time.monotonic() + _PEER_RETRY_SECONDS
+            raise Unreachable("the peer does not respond") from None
+
+    def _record_dependency(self, proxy: ProxyView) -> None:
+        label = self._decisions[proxy.name].name if proxy.name in self._decisions else proxy.name
+        is_new = proxy.name not in self.dependencies
+        self.dependencies[proxy.name] = CapturedDependency(proxy.name, proxy.upstream, label, proxy.listen)
+        if is_new:
+            self._on_event(self.dependencies[proxy.name])
+
+
+def _connectable_address(listen: str) -> str:
+    """Return the `IP:PORT` at which a client reaches a local server, or an empty string if the server is elsewhere."""
+    host, port = parse_address(listen)
+    host = "127.0.0.1" if host in ("localhost", "::") else canonical_host(host)
+    return format_address(host, port) if is_ip_address(host) and is_local_host(host) else ""
