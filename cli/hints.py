@@ -59,6 +59,8 @@ async def unused_proxy_warnings(client: Client, plan: TaskView | PreviewAnswer) 
         advice = f": point your service at {describe_address_change(proxy.listen, proxy.upstream)}" if proxy else ""
         if proxy and proxy.own_certificate:
             advice = ": start your service with `raftchaos exec`"
+        if proxy and proxy.temporary:
+            advice = ""  # The service is already captured.
         # A service that has connected earlier knows the proxy, even if it has sent nothing recently.
         if not (proxy and proxy.stats and proxy.stats.connections):
             warnings.append(f"no client has connected to the proxy {name} yet{advice}")
@@ -153,7 +155,9 @@ async def _bypassed_proxy_hints(client: Client, view: TaskView) -> list[str]:
         f"the fault at the proxy {proxy.name} touched nothing: point your service at "
         f"{describe_address_change(proxy.listen, proxy.upstream)}, and probe a page that needs it"
         for proxy in await client.proxies()
-        if proxy.name in proxy_names and not (proxy.stats and proxy.stats.active) and not proxy.own_certificate
+        if proxy.name in proxy_names
+        and not (proxy.stats and proxy.stats.active)
+        and not (proxy.own_certificate or proxy.temporary)
     ]
 
 

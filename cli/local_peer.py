@@ -108,7 +108,10 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     running_proxies = call_peer(settings.listen, lambda client: client.proxies())
     # A configured port of 0 matches any port, so each running proxy is listed twice: with its real port and with 0.
     actual_routes = {
-        (proxy.name, port, proxy.upstream) for proxy in running_proxies for port in (0, parse_address(proxy.listen)[1])
+        (proxy.name, port, proxy.upstream)
+        for proxy in running_proxies
+        if not proxy.temporary
+        for port in (0, parse_address(proxy.listen)[1])
     }
     configured_routes = {
         (name, parse_address(listen, any_port=True)[1], upstream) for name, listen, upstream, *_ in settings.proxies

@@ -33,7 +33,7 @@ def list_(peers: str, output: str) -> None:
     """
     proxies = call_peer(peers, lambda client: client.proxies())
     counter_columns = ["connections", "open", "requests", "unreachable"]
-    rows = table("node", "proxy", "listens on", "upstream", *counter_columns, right=counter_columns)
+    rows = table("node", "proxy", "listens on", "upstream", "protocol", *counter_columns, right=counter_columns)
     for proxy in proxies:
         if stats := proxy.stats:
             counters = [
@@ -42,7 +42,10 @@ def list_(peers: str, output: str) -> None:
         else:
             counters = ["-"] * len(counter_columns)
         # A spare proxy belongs to a `--cluster` port range and has not been assigned a server yet.
-        rows.add_row(*map(escape, (proxy.node, proxy.name, proxy.listen, proxy.upstream or "(spare)")), *counters)
+        upstream = proxy.upstream or "(spare)"
+        listen = "(captured)" if proxy.temporary else proxy.listen
+        protocol = (stats and stats.protocol) or "-"
+        rows.add_row(*map(escape, (proxy.node, proxy.name, listen, upstream, protocol)), *counters)
     # `distrusted` counts the TLS handshakes in which a client rejected the proxy's certificate. `unread` counts the
     # connections that were relayed without decryption as a result.
     certificate_warnings = [

@@ -23,6 +23,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -37,6 +38,8 @@ from raftchaos.agent.proxy_config import (
     resolve_listen_address,
     validate_proxy,
 )
+from raftchaos.agent.temporary_proxies import PeerResources, TemporaryProxyManager
+from raftchaos.clock import Clock, SystemClock
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.components import HasFileno, ProxyControl
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
@@ -64,6 +67,7 @@ class ProxyManager:
         in_use: Callable[[str], bool] = lambda target: False,
         on_change: Callable[[], None] = lambda: None,
         forbidden_ports: Iterable[int] = (),
+        clock: Clock | None = None,
     ) -> None:
         """Load the stored proxies, without starting them.
 
@@ -72,7 +76,8 @@ class ProxyManager:
             control: The client of the proxy process.
             in_use: Returns whether a running experiment uses a target such as `proxy:payments`.
             on_change: Called when a proxy is added or removed.
-            forbidden_ports: The peer's own ports, to which a cluster's proxies must not forward.
+            forbidden_ports: The peer's own ports, to which temporary proxies and those of a cluster must not forward.
+            clock: The clock for the leases of temporary proxies. The default is the system's.
 
         Raises:
             DataCorrupt: If the file of proxies is damaged.
@@ -87,12 +92,28 @@ class ProxyManager:
         self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
         self._sockets: dict[str, HasFileno] = {}
         self._lock = asyncio.Lock()
+        resources = PeerResources(
+            data_dir,
+            self._certificates,
+            control,
+            self._lock,
+            own_ports=self._forbidden_ports,
+            all_names=self.names,
+            configured_addresses=self._listen_addresses,
+            in_use=in_use,
+            on_change=on_change,
+        )
+        self.temporary = TemporaryProxyManager(resources, clock or SystemClock())
+        """The proxies of captured programs. Of the methods here, only those that list proxies include them."""
 
     def names(self) -> tuple[str, ...]:
-        """Return the sorted names of all proxies, including server proxies."""
-        return tuple(
-            sorted(name for config in self._configs.values() for name in (config.name, *config.server_proxies))
-        )
+        """Return the sorted names of all proxies, including server proxies and temporary proxies."""
+        stored_names = (name for config in self._configs.values() for name in (config.name, *config.server_proxies))
+        return tuple(sorted((*stored_names, *self.temporary.names())))
+
+    def _listen_addresses(self) -> list[str]:
+        configs = self._configs.values()
+        return [address for config in configs for address in (config.listen, *config.server_proxies.values())]
 
     def problems(self) -> list[str]:
         """Return a message for each stored proxy that could not listen at startup."""
@@ -108,10 +129,11 @@ class ProxyManager:
 
     def names_with_own_certificate(self) -> frozenset[str]:
         """Return the names of the proxies whose certificates this peer generates."""
-        return frozenset(name for name, config in self._configs.items() if config.certificate == AUTO_CERTIFICATE)
+        records = (*self.records_without_stats(), *self.temporary.records())
+        return frozenset(record.name for record in records if record.certificate == AUTO_CERTIFICATE)
 
     def route(self, name: str) -> tuple[str, str] | None:
-        """Return a proxy's listen address and upstream, or None if it is a server proxy or does not exist."""
+        """Return a proxy's listen address and upstream, or None unless it is a stored primary proxy."""
         config = self._configs.get(name)
         return None if config is None else (config.listen, config.upstream)
 
@@ -227,6 +249,7 @@ class ProxyManager:
                     f"the proxy {name} already exists: it listens on {stored_config.listen} "
                     f"and relays to {stored_config.upstream}"
                 )
+            self._refuse_temporary(name)
             names = self.names()
             if duplicates := [new_name for new_name in (name, *requested_config.server_proxies) if new_name in names]:
                 raise Conflict(
@@ -296,8 +319,16 @@ class ProxyManager:
                 await self._write()
             return self._configs[name]
 
+    def _refuse_temporary(self, name: str) -> None:
+        if name in self.temporary.names():
+            raise Refused(
+                f"the proxy {name} belongs to a running `raftchaos exec` or `raftchaos scan`",
+                hint="it is removed when that command ends",
+            )
+
     def _require(self, name: str) -> ProxyConfig:
-        """Return a proxy's configuration. Raises `NotFound`, or `Refused` if `name` is a server proxy."""
+        """Return a proxy's configuration. Raises `NotFound`, or `Refused` for a server proxy or a temporary proxy."""
+        self._refuse_temporary(name)
         if primaries := [primary for primary, server_proxies in self.clusters().items() if name in server_proxies]:
             raise Refused(
                 f"the proxy {name} is a part of the cluster {primaries[0]}",
@@ -336,7 +367,7 @@ class ProxyManager:
         except RaftchaosError as error:
             log.debug("the proxy process returned no counters: %s", error)
         records = []
-        for record in self.records_without_stats():
+        for record in sorted((*self.records_without_stats(), *self.temporary.records()), key=attrgetter("name")):
             records += await self._with_server_proxies(record) if record.cluster_ports else [record]
         return tuple(replace(record, stats=stats.get(record.name)) for record in records)
 
@@ -364,7 +395,7 @@ class ProxyManager:
         return self._configs[name].to_record() if name in self._configs else None
 
     def records_without_stats(self) -> tuple[ProxyRecord, ...]:
-        """Return the proxies, sorted by name, without statistics and without server proxies."""
+        """Return the stored proxies, sorted by name, without statistics and without server proxies."""
         return tuple(self._configs[name].to_record() for name in sorted(self._configs))
 
     async def shutdown_warnings(self, recently_used: Collection[str]) -> list[str]:
@@ -372,7 +403,7 @@ class ProxyManager:
         warnings = []
         for proxy in await self.records():
             open_connections = proxy.stats.active if proxy.stats else 0
-            if open_connections or proxy.name in recently_used:
+            if not proxy.is_temporary and (open_connections or proxy.name in recently_used):
                 noun = "connections" if open_connections > 1 else "connection"
                 closing_clause = f", closing {open_connections} {noun}" if open_connections else ""
                 warnings.append(
@@ -386,6 +417,7 @@ class ProxyManager:
         for sock in self._sockets.values():
             sock.close()
         self._sockets.clear()
+        self.temporary.close()
 
     # ---- Sockets
 

@@ -72,6 +72,14 @@ def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> 
     return caller.auth_method != CERTIFICATE or caller.name in state.nodes
 
 
+def os_user_name(uid: int) -> str:
+    """Return the name of an OS user, or the ID as text if the user has no name."""
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
+
+
 def check_same_origin(request: web.Request, hosts: Set[str]) -> None:
     """Prevent pages of other sites from sending requests through the browser of an authorized user.
 
@@ -180,11 +188,7 @@ class Guard:
         _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
         if uid not in (0, os.geteuid()):
             raise Forbidden(f"this socket belongs to the user with uid {os.geteuid()}, but the caller has uid {uid}")
-        try:
-            name = pwd.getpwuid(uid).pw_name
-        except KeyError:
-            name = str(uid)
-        return Caller(name, Role.ADMIN, "", SOCKET)
+        return Caller(os_user_name(uid), Role.ADMIN, "", SOCKET)
 
     def _caller_from_token(self, authorization: Sequence[str], address: str) -> Caller | None:
         if len(authorization) != 2 or authorization[0].lower() != "bearer":

@@ -28,6 +28,7 @@ from raftchaos.api.handlers import (
     reports,
     scenarios,
     schedules,
+    temporary_proxies,
 )
 from raftchaos.api.route_spec import Route, RouteHandler
 from raftchaos.model.api import access as access_types
@@ -36,6 +37,7 @@ from raftchaos.model.api import cluster, faults, tasks
 from raftchaos.model.api import scenarios as scenario_types
 from raftchaos.model.api import schedules as schedule_types
 from raftchaos.model.api.report import TaskReport
+from raftchaos.model.api.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
 from raftchaos.model.state.roles import Role
 
 PREFIX: Final = "/api/v1"
@@ -179,6 +181,24 @@ ROUTES: Final[tuple[Route, ...]] = (
         cluster.RemovalAnswer,
         query=_NODE_QUERY,
     ),
+    _api(
+        "POST",
+        "/temporary-proxies",
+        Role.ADMIN,
+        temporary_proxies.open_proxy,
+        faults.ProxyView,
+        body=TemporaryProxyBody,
+    ),
+    _api(
+        "POST",
+        "/temporary-proxies/{name}/redirect",
+        Role.ADMIN,
+        temporary_proxies.redirect,
+        faults.ProxyView,
+        body=RedirectBody,
+    ),
+    _api("POST", "/proxy-owners/{id}/renew", Role.ADMIN, temporary_proxies.renew, OwnedProxies),
+    _api("DELETE", "/proxy-owners/{id}", Role.ADMIN, temporary_proxies.release, cluster.RemovalAnswer),
     _api(
         "GET",
         "/faults/active",

@@ -232,6 +232,8 @@ def proxy_view(node: str, proxy: ProxyRecord, envelope_fields: EnvelopeFields) -
         proxy.stats,
         *details,
         bool(proxy.toxiproxy_name),
+        proxy.is_temporary,
+        proxy.listen_ipv6,
         **envelope_fields,
     )
 

@@ -31,7 +31,8 @@ class TemporaryProxies(ClientBase):
     def __init__(self, transport: Transport) -> None:
         super().__init__(transport)
         self._peer = transport.peers[0]
-        self._owner = random_id("owner")
+        self.owner = random_id("owner")
+        """The ID by which the peer knows these proxies."""
         self._proxies_by_upstream: dict[str, ProxyView] = {}
         self._has_requested_proxy = False
 
@@ -46,7 +47,7 @@ class TemporaryProxies(ClientBase):
             return
         try:
             async with asyncio.timeout(_RELEASE_TIMEOUT_SECONDS):
-                await self._delete(f"/proxy-owners/{self._owner}", RemovalAnswer, peer=self._peer)
+                await self._delete(f"/proxy-owners/{self.owner}", RemovalAnswer, peer=self._peer)
         except (RaftchaosError, TimeoutError) as error:
             log.debug("the temporary proxies were not released, so they will expire: %r", error)
 
@@ -72,7 +73,7 @@ class TemporaryProxies(ClientBase):
         """
         if (proxy := self.get(upstream)) is None:
             self._has_requested_proxy = True
-            body = TemporaryProxyBody(self._owner, name, upstream, database, forward_proxy)
+            body = TemporaryProxyBody(self.owner, name, upstream, database, forward_proxy)
             proxy = await self._post("/temporary-proxies", ProxyView, body, peer=self._peer)
             self._proxies_by_upstream[upstream] = proxy
         return proxy
@@ -85,7 +86,7 @@ class TemporaryProxies(ClientBase):
             Refused: The upstream is of another kind, or belongs to the peer.
         """
         path = f"/temporary-proxies/{path_segment(name)}/redirect"
-        proxy = await self._post(path, ProxyView, RedirectBody(self._owner, upstream), peer=self._peer)
+        proxy = await self._post(path, ProxyView, RedirectBody(self.owner, upstream), peer=self._peer)
         self._forget({name})
         self._proxies_by_upstream[upstream] = proxy
         return proxy
@@ -97,7 +98,7 @@ class TemporaryProxies(ClientBase):
             if not expected_names:
                 continue
             try:
-                renewed = await self._post(f"/proxy-owners/{self._owner}/renew", OwnedProxies, peer=self._peer)
+                renewed = await self._post(f"/proxy-owners/{self.owner}/renew", OwnedProxies, peer=self._peer)
             except RaftchaosError as error:
                 # If the proxies still exist, `open` gets the same ones again.
                 log.warning("cannot renew the temporary proxies: %s", error)

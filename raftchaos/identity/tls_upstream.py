@@ -77,3 +77,11 @@ class UpstreamTls:
         if protocol not in self._contexts:
             self._contexts[protocol] = _create_context(*self._files, protocol)
         return self._contexts[protocol]
+
+
+def unverified_client_context() -> ssl.SSLContext:
+    """Return a client context that accepts any certificate, as a database client does that merely prefers TLS."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context

@@ -11,6 +11,8 @@ class ProxyStatistics(Struct, frozen=True, kw_only=True, rename="camel"):
     "Up" is the direction from the client to the service, and "down" is the reverse.
     """
 
+    protocol: str = ""
+    """The protocol that was last recognized, such as `postgresql` or `http`, or empty if there is none."""
     connections: int = 0
     """Connections that were accepted."""
     active: int = 0

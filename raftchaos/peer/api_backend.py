@@ -7,8 +7,10 @@ anomalies.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -51,6 +53,10 @@ from raftchaos.peer.security.access import AccessManager
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import check_reachable
 from raftchaos.telemetry.audit_file import AuditFile
+
+_REGISTRATION_TIMEOUT_SECONDS: Final = 2.0
+"""Registering a proxy takes one write. If that takes longer, the submission fails with its own, clearer error."""
+_REGISTRATION_POLL_SECONDS: Final = 0.005
 
 
 @dataclass
@@ -108,6 +114,7 @@ class PeerBackend:
         self.promote_node = self.membership.promote
         self.proxies = SingleFlight(self.proxy_manager.records)
         self.remove_proxy = self.proxy_manager.remove
+        self.temporary_proxies = self.proxy_manager.temporary
 
     # ---- Reads
 
@@ -195,6 +202,7 @@ class PeerBackend:
         """
         if self._is_accepted(task):
             return ()  # The dry run would conflict with the task's own running steps.
+        await self._wait_until_proxies_are_registered()
         pod_nodes = [node for step in orchestration.steps for node in step.nodes]
         await self.capability_checker.wait_until_healthy(pod_nodes or orchestration.targets.names)
         admission = admit(self.state, task, orchestration, int(self.peer.clock.wall() * 1000))
@@ -211,6 +219,14 @@ class PeerBackend:
             if not self._is_accepted(task):
                 raise
             return ()
+
+    async def _wait_until_proxies_are_registered(self) -> None:
+        """Wait briefly until the node registry lists this node's proxies, so that a task can name a new one at once."""
+        deadline = self.peer.clock.boot() + _REGISTRATION_TIMEOUT_SECONDS
+        while (node := self.state.nodes.get(self.name)) and self.peer.clock.boot() < deadline:
+            if set(node.proxies).issuperset(self.proxy_manager.names()):
+                return
+            await asyncio.sleep(_REGISTRATION_POLL_SECONDS)
 
     def _is_accepted(self, task: str) -> bool:
         return task in self.state.tasks or task in self.state.finished_tasks

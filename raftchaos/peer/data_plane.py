@@ -93,6 +93,7 @@ class DataPlane:
             in_use=lambda target: agent().uses_target(target) or self.toxics.affects_target(target),
             on_change=proxies_changed,
             forbidden_ports=settings.own_ports,
+            clock=clock,
         )
         toxiproxy_backend = PeerToxiproxyBackend(
             self.proxies, self.toxics, used_by_task=lambda target: agent().uses_target(target)
@@ -101,7 +102,7 @@ class DataPlane:
 
     def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""
-        return self.reaper.run(), self.executor.run(), self.toxics.run()
+        return self.reaper.run(), self.executor.run(), self.toxics.run(), self.proxies.temporary.run()
 
 
 class ProxyLeaseListener:

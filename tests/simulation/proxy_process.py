@@ -225,7 +225,7 @@ class ProxyLink:
         report: TrialReport = await self._request(lambda process: process.dealt(key_prefix, assignment))
         return report
 
-    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
+    async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Do nothing, since a simulated machine's proxies are fixed."""
 
     async def remove_proxy(self, name: str) -> None:

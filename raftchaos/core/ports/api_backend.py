@@ -32,6 +32,7 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
@@ -130,6 +131,10 @@ class ProxyRecord:
     """
     problems: tuple[str, ...] = ()
     """The reasons why clients of a clustered upstream may bypass the proxies."""
+    is_temporary: bool = False
+    """Whether the proxy was created for a captured program. Its addresses may then have the form `unix:PATH`."""
+    listen_ipv6: str = ""
+    """The second address of a temporary proxy, for clients whose sockets support only IPv6."""
 
     @property
     def sees_decrypted_traffic(self) -> bool:
@@ -211,6 +216,36 @@ class AccessServices(Protocol):
         Raises:
             Refused: If this peer does not have the CA's key.
         """
+        ...
+
+
+class TemporaryProxyServices(Protocol):
+    """The proxies that exist only for as long as their *owner*, a client on this machine, renews them."""
+
+    async def open(self, request: TemporaryProxyBody) -> ProxyRecord:
+        """Return the owner's proxy for an upstream, and create it if necessary. This also renews the owner's proxies.
+
+        Raises:
+            UsageError: If an address is invalid.
+            Refused: If the upstream belongs to the peer, or there are too many proxies.
+        """
+        ...
+
+    async def redirect(self, owner: str, name: str, upstream: str) -> ProxyRecord:
+        """Send the new connections of a proxy to another upstream.
+
+        Raises:
+            NotFound: If the owner has no such proxy.
+            Refused: If the upstream is of another kind than before, or belongs to the peer.
+        """
+        ...
+
+    def renew(self, owner: str) -> tuple[str, ...]:
+        """Keep an owner's proxies for `limits.TEMPORARY_PROXY_LEASE` seconds, and return their names."""
+        ...
+
+    async def release(self, owner: str) -> None:
+        """Remove an owner's proxies, each as soon as no experiment uses it."""
         ...
 
 
@@ -311,6 +346,11 @@ class PeerServices(Protocol):
     @property
     def access(self) -> AccessServices:
         """The management of tokens and certificates."""
+        ...
+
+    @property
+    def temporary_proxies(self) -> TemporaryProxyServices:
+        """The proxies of programs whose connections are captured."""
         ...
 
     @property

@@ -326,8 +326,10 @@ class ProxyControl(Protocol):
         """
         ...
 
-    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
-        """Start a proxy on a listening socket, which the caller continues to own. The call is idempotent.
+    async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
+        """Start a proxy on listening sockets, which the caller continues to own. The call is idempotent.
+
+        Only a temporary proxy has several sockets. If it exists, it gets the new upstream.
 
         Raises:
             Refused: If the data plane rejects the proxy.

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta
 
-from raftchaos.address import parse_address, parse_port_range, parse_service
+from raftchaos.address import HTTPS_PREFIX, parse_address, parse_port_range, parse_service, unix_socket_name
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.records.record import Record
 
@@ -119,10 +119,25 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     All proxies for the same pod and port form a group, with one proxy per destination host. Each connection is handed
     to the proxy whose host the client names in its TLS ClientHello.
     """
+    owner: str = ""
+    """The ID of the client that owns this proxy, if the proxy is temporary."""
+    forward_proxy: str = ""
+    """For a temporary proxy, the URL of the HTTP proxy through which it reaches its upstream, if any."""
 
     def __post_init__(self) -> None:
-        parse_address(self.listen, any_port=True)
-        parse_service(self.upstream)
+        if not self.unix_upstream:
+            parse_address(self.listen, any_port=True)
+            parse_service(self.upstream)
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the proxy serves a captured program. Its upstream may then change, and may be a Unix socket."""
+        return bool(self.owner)
+
+    @property
+    def unix_upstream(self) -> str | None:
+        """The name of the Unix socket to which a temporary proxy forwards, or None if the upstream uses TCP."""
+        return unix_socket_name(self.upstream) if self.is_temporary else None
 
     @property
     def detects_pinning(self) -> bool:
@@ -130,8 +145,7 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
 
         The traffic of such clients is relayed without decryption.
         """
-        _, _, upstream_uses_tls = parse_service(self.upstream)
-        return bool(upstream_uses_tls and self.certificate and not self.tls)
+        return bool(self.upstream.startswith(HTTPS_PREFIX) and self.certificate and not self.tls)
 
 
 class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):

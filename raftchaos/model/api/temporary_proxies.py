@@ -10,7 +10,6 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from raftchaos import limits
 from raftchaos.model.api.base import ApiRequestBody, ApiResponse, Name
 
 DatabaseProtocol = Literal["", "postgresql", "mysql"]
@@ -51,5 +50,3 @@ class OwnedProxies(ApiResponse, frozen=True):
     """The temporary proxies that an owner has."""
 
     names: tuple[str, ...]
-    lease_seconds: float = limits.TEMPORARY_PROXY_LEASE
-    """The time after which the proxies are removed unless they are renewed again."""

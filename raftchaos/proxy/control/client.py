@@ -275,9 +275,9 @@ class ProxyClient:
         """Extend a lease to `end` (CLOCK_BOOTTIME, seconds), unless it already ends later."""
         await self.call("lease", LeaseExtension(end, lease))
 
-    async def add_proxy(self, spec: ProxySpec, listener: HasFileno) -> str:
-        """Start a proxy on a copy of the listening socket, and return the address at which it listens."""
-        address, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno()])
+    async def add_proxy(self, spec: ProxySpec, *listeners: HasFileno) -> str:
+        """Start a proxy on copies of the listening sockets, and return the address at which it listens."""
+        address, fds = await self.call_with_fds("add_proxy", spec, str, [listener.fileno() for listener in listeners])
         close_all(fds)
         return address
 

@@ -182,12 +182,16 @@ class ControlServer:
         return None, []
 
     async def _do_add_proxy(self, argument: ProxySpec, fds: list[int]) -> HandlerResult:
-        """Start a proxy on the listening socket in `fds`, and return the proxy's address."""
-        if len(fds) != 1:
+        """Start a proxy on the listening sockets in `fds`, and return the proxy's address."""
+        if not fds or (len(fds) > 1 and not argument.is_temporary):
             raise UsageError(f"received {len(fds)} file descriptors, expected one (the listening socket)")
-        sock = listening_socket(fds[0])
-        fds.clear()
-        return await self._data_plane.add_proxy(argument, sock), []
+        sockets = []
+        with contextlib.ExitStack() as stack:
+            while fds:
+                sock = listening_socket(fds.pop(0), allow_unix=bool(argument.unix_upstream))
+                sockets.append(stack.enter_context(sock))
+            stack.pop_all()
+        return await self._data_plane.add_proxy(argument, *sockets), []
 
     async def _do_remove_proxy(self, argument: str, fds: list[int]) -> HandlerResult:
         """Stop the proxy with the given name, along with its connections and faults."""
@@ -195,9 +199,9 @@ class ControlServer:
         return None, []
 
     async def _do_take_sockets(self, argument: None, fds: list[int]) -> HandlerResult:
-        """Return the names of all proxies, and the descriptors of their listening sockets in the same order."""
+        """Return the names of all proxies, and the descriptor of each one's first socket in the same order."""
         proxies = self._data_plane.proxies
-        return list(proxies), [proxy.sock.fileno() for proxy in proxies.values()]
+        return list(proxies), [proxy.sockets[0].fileno() for proxy in proxies.values()]
 
     async def _do_set_faults(self, argument: list[FaultSpec], fds: list[int]) -> HandlerResult:
         """Replace all active faults with the given ones. Return the reason for each refused fault, by key."""
@@ -250,11 +254,11 @@ class _StopServing(Exception):
     """Raised to cancel all tasks of the server's task group."""
 
 
-def listening_socket(fd: int) -> socket.socket:
-    """Take ownership of the descriptor of a proxy's listening TCP socket, and return it as a socket object.
+def listening_socket(fd: int, *, allow_unix: bool = False) -> socket.socket:
+    """Take ownership of the descriptor of a proxy's listening socket, and return it as a socket object.
 
     An injected fault can make a proxy's socket stop listening. This function therefore requires only that the socket is
-    bound and not connected.
+    bound and not connected. It must be a TCP socket, unless `allow_unix` is true.
 
     Raises:
         UsageError: The descriptor is not such a socket. The descriptor is then closed.
@@ -262,8 +266,9 @@ def listening_socket(fd: int) -> socket.socket:
     sock = None
     try:
         sock = socket.socket(fileno=fd)
-        is_tcp = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.type == socket.SOCK_STREAM
-        if is_tcp and sock.getsockname()[1] and not _is_connected(sock):
+        has_port = sock.family in (socket.AF_INET, socket.AF_INET6) and sock.getsockname()[1]
+        has_path = allow_unix and sock.family == socket.AF_UNIX and sock.getsockname()
+        if sock.type == socket.SOCK_STREAM and (has_port or has_path) and not _is_connected(sock):
             sock.setblocking(False)
             return sock
     except OSError:

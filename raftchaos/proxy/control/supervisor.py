@@ -181,7 +181,7 @@ class ProxySupervisor:
         self._on_ready = on_ready
         self._child: ProxyProcessHandle | None = None
         self._client: ProxyClient | None = None
-        self._proxies: dict[str, tuple[ProxySpec, HasFileno]] = {}
+        self._proxies: dict[str, tuple[ProxySpec, Sequence[HasFileno]]] = {}
         self._desired_faults: dict[str, FaultSpec] = {}
         self._current_effects: dict[str, Effects] = {}  # The running process reported these at its last ping.
         self._lost_process_effects: dict[str, Effects] = {}
@@ -381,8 +381,8 @@ class ProxySupervisor:
         return client
 
     async def _restore_state(self, client: ProxyClient) -> None:
-        for proxy, sock in self._proxies.values():
-            await client.add_proxy(proxy, sock)
+        for proxy, sockets in list(self._proxies.values()):
+            await client.add_proxy(proxy, *sockets)
         self._drop_expired_faults()
         await self._send_all_leases(client)
         refusal_reasons = await client.set_faults([self._with_lease(spec) for spec in self._desired_faults.values()])
@@ -550,15 +550,15 @@ class ProxySupervisor:
 
     # ---- Proxies
 
-    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
-        """Start a proxy on a listening socket, which the caller continues to own. Idempotent. Raises Refused."""
+    async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
+        """Start a proxy on listening sockets, which the caller continues to own. Idempotent. Raises Refused."""
         if self._client is not None:
             try:
-                await self._client.add_proxy(proxy, sock)
+                await self._client.add_proxy(proxy, *sockets)
             except ProxyUnavailable:
-                self._proxies[proxy.name] = proxy, sock  # The next process will serve it.
+                self._proxies[proxy.name] = proxy, sockets  # The next process will serve it.
                 raise
-        self._proxies[proxy.name] = proxy, sock
+        self._proxies[proxy.name] = proxy, sockets
 
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy, and close the process's copy of its socket. Idempotent."""

@@ -37,14 +37,14 @@ _MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL
 """The server's initial handshake packet: protocol version 10, followed by the server's version string."""
 
 _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline], ProtocolFilter]], ...]] = (
-    (OTHER_PROTOCOL_COUNTERS["redis"], UPSTREAM, _REDIS_COMMAND, RedisFilter),
-    (OTHER_PROTOCOL_COUNTERS["kafka"], UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
-    (OTHER_PROTOCOL_COUNTERS["postgresql"], UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
-    (OTHER_PROTOCOL_COUNTERS["mysql"], DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
+    ("redis", UPSTREAM, _REDIS_COMMAND, RedisFilter),
+    ("kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
+    ("postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),
+    ("mysql", DOWNSTREAM, _MYSQL_HANDSHAKE, MySqlFilter),
 )
 """The signatures of databases and brokers.
 
-Each consists of the name of the skip counter, the direction of the first message, a pattern for that message, and the
+Each consists of the name of the protocol, the direction of the first message, a pattern for that message, and the
 filter class.
 """
 
@@ -63,6 +63,7 @@ def detect_protocol(
     """
     if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
         stats.end_to_end_tls += 1
+        stats.protocol = "tls"
         return MissCause.TLS, None
     if direction == UPSTREAM:
         is_http2 = data.startswith(_HTTP2_PREFACE_PREFIX)
@@ -71,9 +72,11 @@ def detect_protocol(
         is_http2 = may_be_server_preface(data) and PREFACE.startswith(client_prefix)
     if is_http2:
         stats.current_second.record_upgrade("http2")
+        stats.protocol = "http2"
         return MissCause.HTTP2, Http2Filter(pipeline, stats)
     if direction == UPSTREAM or not client_prefix:
-        for counter_name, first_direction, signature, make_filter in _SIGNATURES:
+        for protocol, first_direction, signature, make_filter in _SIGNATURES:
             if first_direction == direction and signature.match(data):
-                return counter_name, make_filter(pipeline)
+                stats.protocol = protocol
+                return OTHER_PROTOCOL_COUNTERS[protocol], make_filter(pipeline)
     return NOT_HTTP_COUNTER, None

@@ -19,7 +19,6 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import format_address
 from raftchaos.clock import Clock
 from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
@@ -72,22 +71,24 @@ class DataPlane:
         self._lease_timer: asyncio.TimerHandle | None = None
         self._pulse_timers: dict[str, asyncio.TimerHandle] = {}
 
-    async def add_proxy(self, spec: ProxySpec, sock: socket.socket) -> str:
-        """Start a proxy on a listening socket, and return its address. This takes ownership of the socket.
+    async def add_proxy(self, spec: ProxySpec, *sockets: socket.socket) -> str:
+        """Start a proxy on listening sockets, and return its address. This takes ownership of the sockets.
 
-        Adding the same proxy again has no effect.
+        Adding the same proxy again has no effect. Adding a temporary proxy again changes its upstream.
 
         Raises:
             UsageError: A different proxy has this name, or there are too many proxies.
         """
         existing_proxy = self.proxies.get(spec.name)
         if existing_proxy is not None:
-            sock.close()
-            if existing_proxy.spec != spec:
+            _close_all(sockets)
+            if spec.is_temporary and existing_proxy.spec.listen == spec.listen:
+                existing_proxy.set_upstream(spec)
+            elif existing_proxy.spec != spec:
                 raise UsageError(f"proxy {spec.name} already exists with different settings")
-            return format_address(*existing_proxy.sock.getsockname()[:2])
+            return existing_proxy.address
         if len(self.proxies) >= limits.MAX_PROXIES:
-            sock.close()
+            _close_all(sockets)
             raise UsageError(f"the limit of {limits.MAX_PROXIES} proxies has been reached")
         existing_port_maps = (other.cluster for other in self.proxies.values() if other.spec.cluster == spec.cluster)
         try:
@@ -95,12 +96,12 @@ class DataPlane:
             if spec.cluster is not None:
                 port_map = next(existing_port_maps, None) or await ClusterPortMap.load(spec.cluster)
         except UnsupportedFormat:
-            sock.close()
+            _close_all(sockets)
             raise
-        proxy = ProxyServer(spec, sock, self, port_map)
+        proxy = ProxyServer(spec, sockets, self, port_map)
         await proxy.start()
         self.proxies[spec.name] = proxy
-        return format_address(*sock.getsockname()[:2])
+        return proxy.address
 
     async def remove_proxy(self, name: str) -> None:
         """Stop a proxy, its connections and its faults. Idempotent."""
@@ -260,3 +261,8 @@ class DataPlane:
             self._lease_timer = asyncio.get_running_loop().call_later(delay, self._schedule_lease_expiry)
         else:
             self.has_faults.clear()
+
+
+def _close_all(sockets: Sequence[socket.socket]) -> None:
+    for sock in sockets:
+        sock.close()

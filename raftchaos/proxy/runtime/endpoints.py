@@ -107,9 +107,9 @@ class SocketEndpoint(asyncio.Protocol):
 
     @property
     def address(self) -> str:
-        """The IP address of the remote end, or an empty string if it has already disconnected."""
+        """The IP address of the remote end, or an empty string if it has disconnected or uses a Unix socket."""
         peer = None if self.transport is None else self.transport.get_extra_info("peername")
-        if not peer:
+        if not isinstance(peer, tuple):
             return ""
         address = str(peer[0])  # A dual-stack socket reports IPv4 clients as ::ffff:192.0.2.1.
         return address.removeprefix("::ffff:") if "." in address else address
@@ -190,8 +190,9 @@ def configure_socket(transport: asyncio.Transport) -> None:
     raftchaos.
     """
     sock = transport.get_extra_info("socket")
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    if sock.family != socket.AF_UNIX:
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     with contextlib.suppress(OSError):  # Only root can change the owner.
         os.fchown(sock.fileno(), SANDBOX_UID, SANDBOX_UID)
     transport.set_write_buffer_limits(high=limits.PROXY_BUFFER_BYTES)

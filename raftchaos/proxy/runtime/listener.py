@@ -197,7 +197,8 @@ class ProxyListener:
                     self._reopen_task = asyncio.get_running_loop().create_task(self._reopen(_LISTEN_RETRY_SECONDS))
                 return
             accepted_socket.setblocking(False)
-            task = asyncio.get_running_loop().create_task(handle(accepted_socket, address[0]))
+            ip_address = address[0] if isinstance(address, tuple) else ""  # A Unix socket has none.
+            task = asyncio.get_running_loop().create_task(handle(accepted_socket, ip_address))
             self._handshake_tasks.add(task)
             task.add_done_callback(self._handshake_tasks.discard)
 

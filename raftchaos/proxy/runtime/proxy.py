@@ -21,15 +21,16 @@ import asyncio
 import logging
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, cast
 
 from raftchaos import limits
-from raftchaos.address import format_address, parse_service
+from raftchaos.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.clock import Clock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
+from raftchaos.forward_proxy import ForwardProxy, forward_proxy_url
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
 from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
@@ -54,7 +55,9 @@ from raftchaos.proxy.runtime.timers import TimerHeap
 from raftchaos.proxy.runtime.upstream import (
     AddressCheck,
     connect_by_name,
+    connect_through,
     connect_transparently,
+    connect_unix,
     open_original_destination,
     open_socket,
 )
@@ -89,17 +92,16 @@ class ProxyServer:
     """Accepts clients on one port and relays their connections to the upstream service."""
 
     def __init__(
-        self, spec: ProxySpec, sock: socket.socket, shared: SharedResources, cluster: ClusterPortMap | None
+        self, spec: ProxySpec, sockets: Sequence[socket.socket], shared: SharedResources, cluster: ClusterPortMap | None
     ) -> None:
-        self.spec = spec
         self.cluster = cluster
-        self.sock = sock
+        self.sockets = sockets
+        """The listening sockets. Only a temporary proxy has more than one."""
         self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
-        host, port, https = parse_service(spec.upstream)
-        self._service_host = host
-        self._service_port = port
-        self.upstream = None if spec.is_transparent else (host, port)
-        """The address to connect to, or None if the proxy is transparent or is a spare port without a server."""
+        self.set_upstream(spec)
+        host = self._service_host
+        port = self._service_port
+        https = spec.upstream.startswith(HTTPS_PREFIX)
         # Only a spare port has a server number. Its upstream address is announced by the cluster rather than configured
         # by the administrator, and so must be checked.
         self._check_addresses: AddressCheck | None = (
@@ -128,32 +130,59 @@ class ProxyServer:
         self._previous_connection_total = 0
         self._refusal_estimator = RefusalEstimator()
         self._previous_arrival_totals = (0, 0, 0)  # The totals are requests, connections and bytes from clients.
-        tls = TlsTermination(spec.certificate, spec.key, self._on_certificate_rejected) if spec.certificate else None
-        # `spec.tls` is set only if the proxy handles TLS that starts in the middle of a connection (STARTTLS).
-        self._starttls_termination = tls if spec.tls else None
+        tls = None if spec.tls else self._load_certificate()
         self._pinning_detector = PinningDetector() if spec.detects_pinning else None
         self._passthrough_tasks: set[asyncio.Task[None]] = set()  # These relay the clients that reject the certificate.
         self._reads_client_hello = bool(spec.pod_port_group or self._pinning_detector)
         on_pending = self._accept_manually if self._reads_client_hello else None
-        self._listener = ProxyListener(sock, self._create_protocol, None if spec.tls else tls, on_pending)
+        self._listeners = [ProxyListener(sock, self._create_protocol, tls, on_pending) for sock in sockets]
         self._handshake_overrides: dict[TlsHandshake, HandshakeOverride] = {}
+
+    def set_upstream(self, spec: ProxySpec) -> None:
+        """Use the upstream of `spec` for new connections."""
+        self.spec = spec
+        host, port, https = ("", 0, False) if spec.unix_upstream else parse_service(spec.upstream)
+        self._service_host = host
+        self._service_port = port
+        self.upstream = None if spec.is_transparent or spec.unix_upstream else (host, port)
+        """The TCP address to connect to. A transparent proxy and a spare port without a server have none."""
+        forward_proxy = spec.forward_proxy
+        if (https or port == _HTTPS_PORT) and not (spec.is_temporary or spec.is_transparent or spec.cluster):
+            forward_proxy = forward_proxy_url(host, port)
+        self._forward_proxy = ForwardProxy.parse(forward_proxy) if forward_proxy else None
+        # `spec.tls` is set only if the proxy handles TLS that starts in the middle of a connection (STARTTLS).
+        self._handles_starttls = bool(spec.tls)
+        self._starttls_termination = self._load_certificate() if spec.tls else None
+
+    def _load_certificate(self) -> TlsTermination | None:
+        if not self.spec.certificate:
+            return None
+        return TlsTermination(self.spec.certificate, self.spec.key, self._on_certificate_rejected)
+
+    @property
+    def address(self) -> str:
+        """The address of the first socket."""
+        return self.spec.listen if self.spec.unix_upstream else format_address(*self.sockets[0].getsockname()[:2])
 
     async def start(self) -> None:
         """Start accepting connections."""
-        await self._listener.start()
+        for listener in self._listeners:
+            await listener.start()
 
     async def stop(self) -> None:
         """Stop accepting, and close the open connections.
 
         A transparent proxy leaves its connections open, because its clients do not know that there is a proxy.
         """
-        await self._listener.stop()
+        for listener in self._listeners:
+            await listener.stop()
         if not self.spec.is_transparent:
             for connection in list(self._connections):
                 connection.abort()
             for task in self._passthrough_tasks:
                 task.cancel()
-        self.sock.close()
+        for sock in self.sockets:
+            sock.close()
         if self.cluster is not None:
             await self.cluster.wait_until_saved()
 
@@ -170,12 +199,21 @@ class ProxyServer:
             return _ResetOnConnect()
         connection = ProxyConnection(self, Engine(self.stats, self._shared.budget))
         connection.client_fingerprint = fingerprint
-        if not self.spec.tls:
+        if not self._handles_starttls:
             return connection.client
         if self._starttls_termination is not None:
             self._starttls_termination.refresh()
         context = None if self._starttls_termination is None else self._starttls_termination.context
-        return StartTlsProtocol(connection.client, StartTlsSession(context, connection.engine.add_protocol_note))
+        session = StartTlsSession(context, connection.engine.add_protocol_note)
+        return StartTlsProtocol(connection.client, session, self._on_starttls_rejected)
+
+    def _on_starttls_rejected(self) -> None:
+        """Relay TLS unchanged from now on, unless the user has asked for it to be terminated."""
+        if self.spec.is_temporary and self._handles_starttls:
+            log.warning(
+                "a client rejected the certificate of the proxy %s, which now relays TLS unchanged", self.spec.name
+            )
+            self._handles_starttls = False
 
     @property
     def injected_faults(self) -> list[TrafficFault]:
@@ -200,7 +238,8 @@ class ProxyServer:
             if isinstance(fault, TlsHandshake) and (terminates_tls or not fault.certificate_problem)
         ]
         if any(fault not in handshake_faults for fault in self._handshake_overrides):
-            self._listener.end_handshake_delays()
+            for listener in self._listeners:
+                listener.end_handshake_delays()
         self._handshake_overrides = {
             fault: self._handshake_overrides.get(fault) or self._handshake_override(fault) for fault in handshake_faults
         }
@@ -216,10 +255,12 @@ class ProxyServer:
         """Set the mode of the listener according to the active faults.
 
         Under `connection_refused` faults, the port closes once all of them allow it. A fault allows it after it has
-        reset its first client, or at once if `close_immediately` is set.
+        reset its first client, or at once if `close_immediately` is set. A Unix socket cannot listen again once it is
+        closed, so all its clients are reset.
         """
         refusing_faults = self._refusing_faults()
-        self._is_port_closed = bool(refusing_faults) and all(fault.may_close_port for fault in refusing_faults)
+        may_close = bool(refusing_faults) and not self.spec.unix_upstream
+        self._is_port_closed = may_close and all(fault.may_close_port for fault in refusing_faults)
         on_pending: Callable[[], None] | None
         if self._is_port_closed:
             on_pending = None
@@ -229,7 +270,8 @@ class ProxyServer:
             on_pending = self._accept_manually
         else:
             on_pending = None
-        self._listener.set_open(not self._is_port_closed, on_pending)
+        for listener in self._listeners:
+            listener.set_open(not self._is_port_closed, on_pending)
 
     def _on_certificate_rejected(self) -> None:
         """Count a client that has rejected the proxy's certificate."""
@@ -253,7 +295,8 @@ class ProxyServer:
     def _accept_manually(self) -> None:
         """Accept the waiting connections one by one, for a handshake fault or to read their ClientHello."""
         self.check_lease(self.now())
-        self._listener.accept_pending(self._route_by_server_name if self._reads_client_hello else self._admit)
+        for listener in self._listeners:
+            listener.accept_pending(self._route_by_server_name if self._reads_client_hello else self._admit)
 
     async def _route_by_server_name(self, accepted_socket: socket.socket, address: str) -> None:
         """Read the ClientHello, and hand the connection to the proxy of the service that it names."""
@@ -281,6 +324,7 @@ class ProxyServer:
         self, accepted_socket: socket.socket, address: str, fingerprint: TlsClientKey | None = None
     ) -> None:
         """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
+        listener = self._listeners[0]  # All listeners handle an accepted connection in the same way.
         # A bad certificate is shown to all clients, including those that pin the service's certificate.
         shows_bad_certificate = any(tls for _, tls in self._handshake_overrides.values())
         if (
@@ -298,9 +342,9 @@ class ProxyServer:
             (override for fault, override in self._handshake_overrides.items() if fault.selects_client(address)), None
         ):
             # If the client disconnects now, the fault is the cause, so the result is not used to detect pinning.
-            await self._listener.admit(accepted_socket, override)
+            await listener.admit(accepted_socket, override)
         elif (
-            not await self._listener.admit(accepted_socket, (0.0, None), partial(self._create_protocol, fingerprint))
+            not await listener.admit(accepted_socket, (0.0, None), partial(self._create_protocol, fingerprint))
             and fingerprint
         ):
             self._record_certificate_trust(fingerprint, trusts=False)
@@ -308,7 +352,8 @@ class ProxyServer:
     def _pass_through(self, accepted_socket: socket.socket) -> asyncio.Task[None] | None:
         to_original_destination = partial(open_original_destination, accepted_socket, self._service_port, outgoing=True)
         return self._shared.passthrough.relay(
-            accepted_socket, partial(open_socket, *self.upstream) if self.upstream else to_original_destination
+            accepted_socket,
+            partial(open_socket, *self.upstream, self._forward_proxy) if self.upstream else to_original_destination,
         )
 
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
@@ -345,7 +390,12 @@ class ProxyServer:
         """Reset and count the waiting clients. After the first reset, the port may be closed."""
         self.check_lease(self.now())
         refusing_faults = self._refusing_faults()
-        count, refused_sockets = self._listener.accept_for_reset() if refusing_faults else (0, [])
+        count = 0
+        refused_sockets = []
+        for listener in self._listeners if refusing_faults else ():
+            arrival_count, accepted_sockets = listener.accept_for_reset()
+            count += arrival_count
+            refused_sockets += accepted_sockets
         if count:
             self._shared.reset_counter.exclude(count)
             self.stats.connections += count
@@ -434,7 +484,8 @@ class ProxyServer:
                 await connect_with_alpn(open_upstream, self.tls, protocol, protocol_factory)
         except (OSError, TimeoutError, RaftchaosError) as error:
             self.stats.upstream_errors += 1
-            if self.tls is not None and str(error) != self._last_connect_error:  # Log it once, not for every client.
+            uses_https = self.tls is not None or self._forward_proxy is not None
+            if uses_https and str(error) != self._last_connect_error:  # Log it once, not for every client.
                 self._last_connect_error = str(error)
                 log.warning(
                     "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, str(error) or "no response"
@@ -445,7 +496,11 @@ class ProxyServer:
     async def _open_upstream(
         self, client: SocketEndpoint, protocol_factory: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None
     ) -> None:
-        if self.upstream is not None:
+        if socket_name := self.spec.unix_upstream:
+            await connect_unix(protocol_factory, socket_name)
+        elif self.upstream is not None and self._forward_proxy is not None:
+            await connect_through(self._forward_proxy, protocol_factory, *self.upstream, tls)
+        elif self.upstream is not None:
             await connect_by_name(protocol_factory, *self.upstream, tls, self._check_addresses)
         # A transparent proxy connects to the client's original destination.
         elif client.transport is not None:

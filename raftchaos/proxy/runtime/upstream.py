@@ -2,7 +2,8 @@
 
 A normal proxy resolves the service's name and tries its addresses as a direct client would (Happy Eyeballs, RFC 8305).
 A *transparent* proxy receives a pod's traffic through a redirect rule. It connects to the client's original
-destination, from the pod's network namespace.
+destination, from the pod's network namespace. An HTTPS service may have to be reached through a company's *forward
+proxy*, and a captured program may use a service on a Unix socket.
 """
 
 from __future__ import annotations
@@ -13,7 +14,9 @@ import fcntl
 import os
 import socket
 import ssl
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
 from typing import Any, Final
 
 from aiohappyeyeballs import AddrInfoType, start_connection
@@ -21,6 +24,8 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from raftchaos import limits
 from raftchaos.address import parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.files import short_socket_path
+from raftchaos.forward_proxy import ForwardProxy
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
@@ -29,6 +34,7 @@ _SO_ORIGINAL_DST: Final = 80
 """The socket option for the destination before NAT (linux/netfilter_ipv4.h). IPv6 uses the same number."""
 _SOCKADDR_IN_BYTES: Final = 16
 _SOCKADDR_IN6_BYTES: Final = 28
+_FULL_BACKLOG_RETRY_SECONDS: Final = 0.01
 
 AddressCheck = Callable[[Sequence[AddrInfoType]], Awaitable[None]]
 """A function that vets resolved addresses before any is used. It raises OSError to forbid them."""
@@ -54,9 +60,55 @@ async def connect_by_name(
         await connect(protocol_factory, addresses, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
 
-async def open_socket(host: str, port: int) -> socket.socket:
+async def connect_through(
+    forward_proxy: ForwardProxy,
+    protocol_factory: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None,
+) -> None:
+    """Connect to a host through an HTTP forward proxy. This is otherwise the same as `connect_by_name`."""
+    async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
+        sock = await open_socket(host, port, forward_proxy)
+        with _closing_on_error(sock):
+            await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
+
+
+async def connect_unix(protocol_factory: Callable[[], asyncio.Protocol], socket_name: str) -> None:
+    """Connect to a Unix socket. Raises the same errors as `connect_by_name`."""
+    with _closing_on_error(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)) as sock:
+        async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
+            while not _try_connect_unix(sock, socket_name):  # noqa: ASYNC110 - the kernel signals no event for this
+                await asyncio.sleep(_FULL_BACKLOG_RETRY_SECONDS)
+            await _attach_to_loop(protocol_factory, sock)
+
+
+def _try_connect_unix(sock: socket.socket, socket_name: str) -> bool:
+    """Connect a non-blocking socket. Return False if the server's backlog is full, and raise OSError on failure."""
+    try:
+        with short_socket_path(Path(socket_name)) if socket_name.startswith("/") else nullcontext(socket_name) as name:
+            sock.connect(name)
+    except BlockingIOError:
+        return False
+    return True
+
+
+@contextmanager
+def _closing_on_error(sock: socket.socket) -> Iterator[socket.socket]:
+    try:
+        yield sock
+    except BaseException:
+        sock.close()
+        raise
+
+
+async def open_socket(host: str, port: int, forward_proxy: ForwardProxy | None = None) -> socket.socket:
     """Return a connected socket that the event loop does not manage. Raises the same errors as `connect_by_name`."""
     async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
+        if forward_proxy is not None:
+            with _closing_on_error(await open_socket(forward_proxy.host, forward_proxy.port)) as sock:
+                await forward_proxy.request_tunnel(sock, host, port)
+            return sock
         addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         return await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
 
@@ -75,12 +127,9 @@ async def connect_transparently(
     host, port, _ = parse_service(spec.upstream)
     # `pod_port_group` is set only for proxies that intercept a pod's outgoing connections.
     sock = await open_original_destination(client, port, outgoing=bool(spec.pod_port_group))
-    try:
+    with _closing_on_error(sock):
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
-    except BaseException:
-        sock.close()
-        raise
 
 
 async def open_original_destination(client: socket.socket, port: int, *, outgoing: bool) -> socket.socket:
@@ -100,8 +149,7 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
     _, destination_port, *_ = destination
     if destination_port != port:  # The client was not redirected, so the proxy would connect to itself.
         raise ConnectionRefusedError("the client connected directly to the proxy's own port")
-    sock = _socket_in_namespace_of(client)
-    try:
+    with _closing_on_error(_socket_in_namespace_of(client)) as sock:
         sock.setblocking(False)
         if outgoing:
             # The accepted socket inherits the listening socket's firewall mark. Copy that mark, because the redirect
@@ -109,9 +157,6 @@ async def open_original_destination(client: socket.socket, port: int, *, outgoin
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, client.getsockopt(socket.SOL_SOCKET, socket.SO_MARK))
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             await asyncio.get_running_loop().sock_connect(sock, destination)
-    except BaseException:
-        sock.close()
-        raise
     return sock
 
 

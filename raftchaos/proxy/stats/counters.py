@@ -239,6 +239,7 @@ class ProxyCounters:
         "current_second",
         "end_to_end_tls",
         "passed_through",
+        "protocol",
         "refused",
         "requests",
         "unsent_bytes",
@@ -249,6 +250,8 @@ class ProxyCounters:
         self.current_second = counts or SecondCounters()
         """The outcomes of the requests that ended in the current second."""
         self.calls = CallCounter()
+        self.protocol = ""
+        """The protocol other than HTTP/1.1 that was last recognized, if any."""
         self.connections = 0
         self.active = 0
         """The number of open connections."""
@@ -274,6 +277,7 @@ class ProxyCounters:
         """Return a snapshot of the counters."""
         unsent_up, unsent_down = self.unsent_bytes
         return ProxyStatistics(
+            protocol=self.protocol or ("http" if self.requests else ""),
             connections=self.connections,
             active=self.active,
             refused=self.refused,

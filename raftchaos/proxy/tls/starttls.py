@@ -52,6 +52,7 @@ class StartTlsSession:
         self._context = context
         self._add_protocol_note = add_protocol_note
         self._tls: ssl.SSLObject | None = None
+        self._has_decrypted_data = False
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._requests_seen: set[bytes] = set()
@@ -61,6 +62,11 @@ class StartTlsSession:
         # The first message reveals the protocol: in PostgreSQL the client sends it, and in MySQL the server does.
         self._client_handler: Callable[[], bytes] | None = self._handle_postgresql_request
         self._server_handler: Callable[[], bytes] | None = self._handle_mysql_handshake
+
+    @property
+    def is_in_handshake(self) -> bool:
+        """Whether the client has started TLS, but has not sent any data through it yet."""
+        return self._tls is not None and not self._has_decrypted_data
 
     def from_client(self, data: bytes) -> bytes:
         """Consume data from the client, and return the plaintext for the server.
@@ -111,6 +117,7 @@ class StartTlsSession:
         with contextlib.suppress(ssl.SSLWantReadError, ssl.SSLZeroReturnError):
             while data := tls.read(limits.PROXY_BUFFER_BYTES):
                 chunks.append(data)
+                self._has_decrypted_data = True
         return b"".join(chunks)
 
     def _start_tls(self, protocol: str, context: ssl.SSLContext) -> bytes:
@@ -233,7 +240,9 @@ def _first_mysql_packet(data: bytes) -> bytearray | None:
 class StartTlsProtocol(asyncio.Protocol):
     """The asyncio protocol of the client's socket, which passes plaintext on to the client's endpoint."""
 
-    def __init__(self, endpoint: SocketEndpoint, session: StartTlsSession) -> None:
+    def __init__(self, endpoint: SocketEndpoint, session: StartTlsSession, on_rejected: Callable[[], None]) -> None:
+        """Create the protocol. `on_rejected` is called if the client gives up after it has started TLS."""
+        self._on_rejected = on_rejected
         self._endpoint = endpoint
         self._session = session
 
@@ -246,6 +255,7 @@ class StartTlsProtocol(asyncio.Protocol):
         try:
             data = self._session.from_client(data)
         except ssl.SSLError:
+            self._report_rejection()
             self._plaintext_transport.close()
             return
         if reply := self._session.take_client_output():
@@ -254,7 +264,12 @@ class StartTlsProtocol(asyncio.Protocol):
             self._endpoint.data_received(data)
 
     def eof_received(self) -> bool:
+        self._report_rejection()
         return self._endpoint.eof_received()
+
+    def _report_rejection(self) -> None:
+        if self._session.is_in_handshake:
+            self._on_rejected()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._endpoint.connection_lost(exc)

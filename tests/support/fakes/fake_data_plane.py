@@ -103,9 +103,9 @@ class FakeDataPlane:
         is_active = any(key.rpartition("@")[0] == key_prefix for key in self.faults)
         return self.explored(key_prefix, deal) if is_active else TrialReport()
 
-    async def add_proxy(self, proxy: ProxySpec, sock: HasFileno) -> None:
+    async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Add a proxy."""
-        self._proxies[proxy.name] = sock
+        self._proxies[proxy.name] = sockets[0]
 
     async def remove_proxy(self, name: str) -> None:
         """Remove a proxy and its faults."""

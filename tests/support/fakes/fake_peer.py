@@ -35,6 +35,7 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
@@ -105,6 +106,7 @@ class FakePeer:
         self.asked: list[tuple[str, dict[str, str]]] = []
         self.measured: dict[str, float] = {}
         self.proxy_table: dict[str, ProxyRecord] = {}
+        self.temporary_proxies = FakeTemporaryProxies()
         self.halts_held: dict[str, HaltRecord] = {}
         self.last_result: dict[str, Any] = {}
         self.audited: list[AuditLine] = []
@@ -324,6 +326,22 @@ class FakePeer:
         if name not in self.proxy_table:
             raise NotFound(f"there is no proxy {name!r}")
         del self.proxy_table[name]
+
+
+class FakeTemporaryProxies:
+    """Temporary proxies that are only described, not started."""
+
+    async def open(self, request: TemporaryProxyBody) -> ProxyRecord:
+        return await self.redirect(request.owner, request.name, request.upstream)
+
+    async def redirect(self, owner: str, name: str, upstream: str) -> ProxyRecord:
+        return ProxyRecord(name, "127.0.0.1:1", upstream, None, is_temporary=True, listen_ipv6="[::1]:1")
+
+    def renew(self, owner: str) -> tuple[str, ...]:
+        return ()
+
+    async def release(self, owner: str) -> None:
+        """Do nothing."""
 
 
 class FakeAccess:
