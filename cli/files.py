@@ -26,6 +26,7 @@ from raftchaos.report import format_for_path, render_reports
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
+    from raftchaos.model.api.scan_report import ScanReport
     from raftchaos.model.loader import Document
     from raftchaos.report.junit import MissingReport
 
@@ -273,13 +274,15 @@ def check_report(file: Path, report_format: str | None = None) -> None:
         raise UsageError(f"{file} cannot be written: it is a folder, or the folder {file.parent} does not exist")
 
 
-def report_text(reports: Sequence[TaskReport | MissingReport], report_format: str) -> str:
+def report_text(reports: Sequence[TaskReport | ScanReport | MissingReport], report_format: str) -> str:
     """Render reports in the given format. In Markdown, suggested commands get the current `--peer` option."""
     text = render_reports(*reports, form=report_format)
     return add_peer_option(text) if report_format == "markdown" else text
 
 
-def write_reports(reports: Sequence[TaskReport | MissingReport], file: Path, report_format: str | None = None) -> None:
+def write_reports(
+    reports: Sequence[TaskReport | ScanReport | MissingReport], file: Path, report_format: str | None = None
+) -> None:
     """Write reports to a file. The format defaults to the one that the file's suffix implies.
 
     Only the JUnit format can hold more than one report, or a `MissingReport`.

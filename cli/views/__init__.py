@@ -8,5 +8,6 @@ and the underlying data to `output.show`, and `--output` selects whether the par
 - `task`, `nodes` and `faults` describe tasks (submitted experiments), nodes and the catalog of fault types.
 - `dry_run` describes what an experiment would do. If the experiment is an automatic search for faults that break a
   service, `dry_run` also observes the service's traffic to preview the search.
+- `scan` shows the progress and the report of a scan.
 - `progress` shows a running task on stderr, as progress bars or as one line per change.
 """

@@ -3,7 +3,7 @@
 Each format has a module of the same name, which is imported only when it is needed. The module's `render` function is a
 pure function of a `TaskReport`, the object that the API returns.
 
-- `html`: a self-contained page, built with `markup` (escaping) and `charts` (the SVG timeline).
+- `html`: a self-contained page, built with `html_page` (the frame), `markup` (escaping) and `charts` (the timeline).
 - `markdown`: for a pull request or a wiki.
 - `junit`: JUnit XML, for the test pages of CI servers.
 - `json`: the `TaskReport` itself.
@@ -13,11 +13,12 @@ The formats share these modules:
 - `text`: the formatting of numbers, durations and table rows.
 - `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
 - `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
-- `advice`: the suggested next steps for each verdict.
+- `advice`: the suggested next steps for each verdict. `fixes`: how to fix each kind of weakness of a service.
 - `weak_spots`: the text that describes the results of a search for *weak spots*, the minimal sets of faults that break
   a service. The command line, the web console and the MCP server use this module too.
 
-`regression` generates an experiment that reproduces one weak spot without searching for it again.
+`regression` generates an experiment that reproduces one weak spot without searching for it again. The package
+`scan` has the same formats for the report of a scan.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport
+    from raftchaos.model.api.scan_report import ScanReport
     from raftchaos.report.junit import MissingReport
 
 FORMATS: Final = {
@@ -41,12 +43,21 @@ FORMATS: Final = {
 """The file name extension of each format."""
 
 
-def render_reports(*reports: TaskReport | MissingReport, form: str) -> str:
+def render_reports(*reports: TaskReport | ScanReport | MissingReport, form: str) -> str:
     """Render the reports in the format named `form`, a key of `FORMATS`.
 
-    Only `junit` accepts more than one report, or a `MissingReport`.
+    Only `junit` accepts more than one report, or a `MissingReport`. The report of a scan must be the only one.
     """
-    text: str = importlib.import_module(f"raftchaos.report.{form}").render(*reports)
+    from raftchaos.model.api.scan_report import ScanReport
+
+    module_name = f"raftchaos.report.{form}"
+    # JSON is the report as it was given, so a task's report has the same schema whether or not the task is a scan.
+    if len(reports) == 1 and form != "json":
+        scan_report = getattr(reports[0], "scan", reports[0])
+        if isinstance(scan_report, ScanReport):
+            module_name = f"raftchaos.report.scan.{form}"
+            reports = (scan_report,)
+    text: str = importlib.import_module(module_name).render(*reports)
     return text
 
 

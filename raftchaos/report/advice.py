@@ -1,6 +1,6 @@
 """Suggest next steps to the reader of a report, based on the task's verdict and the kind of reason for that verdict.
 
-How to fix the service is the subject of `raftchaos.report.diagnosis`.
+How to fix the service is the subject of `raftchaos.report.fixes`.
 
 A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
 pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break a service.
@@ -14,15 +14,16 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.state.resolved import AssertionKind
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus, Verdict
+from raftchaos.report import fixes
 from raftchaos.report import text as report_text
 
 _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
     AssertionKind.DETECTS: "Add an alert for this fault, or make it fire sooner.",
     AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
-    AssertionKind.AMPLIFICATION: (
-        "Limit retries: use few, with exponential backoff, at only one level of the call chain."
-    ),
+    AssertionKind.ATTEMPTS: fixes.limit_retries(),
+    AssertionKind.WRITES: fixes.make_writes_idempotent(),
+    AssertionKind.AMPLIFICATION: fixes.limit_retries(),
     AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
     AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
     AssertionKind.ANOMALIES: "Check what else the fault affected.",
@@ -89,7 +90,8 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         failed_claims = {
             assertion.claim for assertion in report_text.assertion_results(report) if assertion.held is False
         }
-        return [*(Advice(text) for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims), rerun]
+        texts = dict.fromkeys(text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims)
+        return [*map(Advice, texts), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),

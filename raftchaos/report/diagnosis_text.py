@@ -5,21 +5,14 @@ The first sentence of a diagnosis states only what was measured. Likely causes b
 
 from __future__ import annotations
 
-from typing import Final, assert_never
+from typing import assert_never
 
 from raftchaos.model.api import diagnosis as diagnoses
 from raftchaos.model.api.diagnosis import Diagnosis, ReportedDiagnosis
 from raftchaos.model.api.report import SERVER_ERROR_CLASS
 from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.report import fixes
 from raftchaos.report.text import format_names
-
-_CLIENT_CONCLUSIONS: Final = {
-    "401": "that their credentials are wrong",
-    "403": "that they lack permission",
-    "404": "that the data does not exist",
-    "410": "that the data was deleted",
-}
-"""What a client concludes from a status."""
 
 
 def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:
@@ -32,10 +25,12 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
     request = diagnosis.request
     names = format_names(diagnosis.dependencies)
     during = f"During the fault at {names}" if names else "During the fault"
-    cause = f"errors from {names}" if names else "the error"
+    cause = fixes.errors_from(names)
     match diagnosis:
         case diagnoses.NoTimeout():
-            return f"{during}, {request} {_wait(diagnosis.waited_ms, diagnosis.was_answered)}.", _timeout_advice(names)
+            return f"{during}, {request} {_wait(diagnosis.waited_ms, diagnosis.was_answered)}.", fixes.add_timeout(
+                names
+            )
         case diagnoses.LatencyAmplified():
             return _amplification(diagnosis, names)
         case diagnoses.UnhandledError(status=status):
@@ -54,12 +49,11 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
                 f"allow {status} in `expect.status`.",
             )
         case diagnoses.WrongStatus():
-            return _wrong_status(diagnosis, during, cause)
+            return _wrong_status(diagnosis, during, names)
         case diagnoses.IncompleteAnswer(failure=failure):
             return (
                 f"{during}, {request} got an incomplete or wrong response: {describe_failure(failure)}.",
-                f"Clients may take it for a success. Check where the service ignores {cause}, and make it report an "
-                "error when it cannot complete the response.",
+                f"Clients may take it for a success. {fixes.report_failure(names)}",
             )
         case diagnoses.ProcessExited(came_back=came_back):
             ending = "for a while" if came_back else "and still did when the experiment ended"
@@ -72,7 +66,7 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
             return (
                 f"After the fault had ended, {request} failed {failed_requests} more times, while the number of {unit} "
                 f"to {names} was {calls}: the service did not reconnect.",
-                f"Make the client for {names} discard broken connections and open new ones, and limit its backoff.",
+                fixes.reconnect(names),
             )
         case diagnoses.FaultInFront(proxy=proxy):
             return (
@@ -87,22 +81,10 @@ def _wait(waited_ms: float, was_answered: bool) -> str:
     return f"took {_duration(waited_ms)}" if was_answered else f"got no response within {_duration(waited_ms)}"
 
 
-def _timeout_advice(names: str) -> str:
-    if not names:
-        return "Find out what the request waits for, and limit that wait with a timeout."
-    return (
-        f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
-        "expires, use a fallback or respond with 503."
-    )
-
-
 def _exit_advice(names: str) -> str:
     if not names:
         return "Its process was not running or not listening. Run a second instance, or have it restarted sooner."
-    return (
-        f"Its process has probably exited: read the end of its log. Handle errors on the connection to {names}, "
-        "including those of idle connections and background jobs."
-    )
+    return f"Its process has probably exited: read the end of its log. {fixes.keep_running(names)}"
 
 
 def _amplification(diagnosis: diagnoses.LatencyAmplified, names: str) -> tuple[str, str]:
@@ -119,23 +101,17 @@ def _amplification(diagnosis: diagnoses.LatencyAmplified, names: str) -> tuple[s
         )
     return (
         f"{effect}, because one request makes {diagnosis.calls_per_request:.0f} {unit} in sequence.",
-        f"Make fewer {unit} to {names} per request: combine them, cache their results, or send them concurrently.",
+        fixes.make_fewer_calls(names, unit),
     )
 
 
-def _wrong_status(diagnosis: diagnoses.WrongStatus, during: str, cause: str) -> tuple[str, str]:
+def _wrong_status(diagnosis: diagnoses.WrongStatus, during: str, names: str) -> tuple[str, str]:
     if diagnosis.redirect:
         outcome = f"was redirected to {diagnosis.redirect} (status {diagnosis.status})"
-        consequence = "Users are sent elsewhere, and monitoring sees no error."
     else:
         outcome = f"got status {diagnosis.status}"
-        conclusion = _CLIENT_CONCLUSIONS.get(diagnosis.status)
-        consequence = f"Clients will conclude {conclusion}." if conclusion else "This status hides the outage."
-    return (
-        f"{during}, {diagnosis.request} {outcome}.",
-        f"{consequence} Check where the service mistakes {cause} for a missing session or record, and respond with 503 "
-        "instead.",
-    )
+    advice = fixes.correct_status(names, diagnosis.status, is_redirect=bool(diagnosis.redirect))
+    return f"{during}, {diagnosis.request} {outcome}.", advice
 
 
 def _duration(milliseconds: float) -> str:

@@ -1,33 +1,27 @@
 """Render the report of a task (a submitted experiment) as a self-contained HTML page.
 
-The page loads nothing from any host. Its Content Security Policy allows only its own inline style sheet and script.
-
 A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
 must pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break the service.
 """
 
 from __future__ import annotations
 
-import base64
-import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from pathlib import Path
+from collections.abc import Iterable
 from typing import Final
 
 import msgspec
 import yaml
 
-from raftchaos._version import VERSION
 from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, SearchNote, TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import charts, tables
 from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
+from raftchaos.report.html_page import data_table, definition_list, render_page, section, verdict_box, with_code_spans
 from raftchaos.report.markup import Markup, tag
 
-_SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
 _NOT_REACHED: Final = "notReached"
 """The status of a step that never began."""
 _MAX_EXPANDED_RUNS: Final = 6
@@ -46,37 +40,15 @@ _PROBE_LEGEND: Final = [
 ]
 
 
-def _csp_hash(text: str) -> str:
-    return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
-
-
-STYLE_HASH: Final = _csp_hash(charts.STYLE)
-"""The Content Security Policy hash of the page's only style sheet."""
-SCRIPT_HASH: Final = _csp_hash(_SCRIPT)
-"""The Content Security Policy hash of the page's only script."""
-
-
 def render(report: TaskReport) -> str:
     """Return the report as an HTML page."""
     task = report.task
-    policy = (
-        f"default-src 'none'; style-src {STYLE_HASH}; script-src {SCRIPT_HASH}; base-uri 'none'; form-action 'none'"
+    return render_page(
+        f"{task.name}: {task.verdict or task.status}",
+        _header(report),
+        (render_section(report) for render_section in _SECTIONS),
+        "Times are those of the cluster's log, in UTC.",
     )
-    head = tag(
-        "head",
-        Markup('<meta charset="utf-8"><meta name="viewport" content="width=device-width">'),
-        Markup(f'<meta http-equiv="Content-Security-Policy" content="{policy}">'),
-        tag("title", f"{task.name}: {task.verdict or task.status}"),
-        tag("style", charts.STYLE),
-    )
-    body = tag(
-        "body",
-        tag("header", *_header(report)),
-        tag("main", *(render_section(report) for render_section in _SECTIONS)),
-        tag("footer", f"Made by raftchaos {VERSION}. Times are those of the cluster's log, in UTC."),
-        tag("script", _SCRIPT),
-    )
-    return f"<!doctype html>\n{tag('html', head, body, lang='en')}\n"
 
 
 def _header(report: TaskReport) -> Iterable[Markup | None]:
@@ -85,13 +57,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     yield tag("p", "Chaos experiment", class_="kind")
     yield tag("h1", task.name)
     yield tag("p", task.description, class_="about") if task.description else None
-    yield tag(
-        "div",
-        tag("p", tag("span", report_text.VERDICT_SYMBOLS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
-        tag("p", report_text.headline(report), id="sentence"),
-        class_=f"verdict {verdict}",
-        id="verdict",
-    )
+    yield verdict_box(verdict, report_text.headline(report))
     faults = sorted(
         {fault.type for step, run in report_text.all_runs(report) if run.active_ms for fault in step.faults}
     )
@@ -121,7 +87,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
     }
     if task.exploration:
         facts["What was broken"] = report_text.format_names([*map(str, task.exploration.candidates)])
-    yield _definition_list(facts)
+    yield definition_list(facts)
 
 
 def _weak_spots_section(report: TaskReport) -> Markup | None:
@@ -133,7 +99,7 @@ def _weak_spots_section(report: TaskReport) -> Markup | None:
         for spot in search.weak_spots
     ]
     notes = [_note_item(note) for note in (*search.warnings, *search.others)]
-    return _section(
+    return section(
         "Weak spots",
         tag("p", report_text.as_sentence(search.total)),
         tag("ol", *spots, class_="spots") if spots else None,
@@ -147,25 +113,20 @@ def _note_item(note: SearchNote) -> Markup:
     symbol, verdict = _NOTE_STYLES[note.kind]
     children = [
         tag("b", symbol, aria_hidden="true"),
-        tag("strong", *_with_code_spans(note.subject)),
-        *_with_code_spans(f": {note.text}."),
+        tag("strong", *with_code_spans(note.subject)),
+        *with_code_spans(f": {note.text}."),
     ]
     if note.advice:
-        children += [" ", tag("span", *_with_code_spans(report_text.as_sentence(note.advice)), class_="hint")]
+        children += [" ", tag("span", *with_code_spans(report_text.as_sentence(note.advice)), class_="hint")]
     return tag("li", *children, class_=verdict)
-
-
-def _with_code_spans(text: str) -> list[str]:
-    """Split a text into fragments, and turn those between backticks into code elements."""
-    return [tag("code", fragment) if index % 2 else fragment for index, fragment in enumerate(text.split("`"))]
 
 
 def _diagnoses_section(report: TaskReport) -> Markup | None:
     entries = [
-        tag("li", tag("b", diagnosis.text), tag("p", *_with_code_spans(diagnosis.advice)))
+        tag("li", tag("b", diagnosis.text), tag("p", *with_code_spans(diagnosis.advice)))
         for diagnosis in report.diagnoses
     ]
-    return _section("Why it failed", tag("ul", *entries, class_="spots")) if entries else None
+    return section("Why it failed", tag("ul", *entries, class_="spots")) if entries else None
 
 
 def _clients_section(report: TaskReport) -> Markup | None:
@@ -180,7 +141,7 @@ def _totals_section(title: str, table: tables.Table) -> Markup | None:
     if not table.rows:
         return None
     headers = [header if header in tables.PERCENTILE_HEADERS else header.capitalize() for header in table.headers]
-    return _section(title, _table(headers, table.rows), *(tag("p", note, class_="hint") for note in table.notes))
+    return section(title, data_table(headers, table.rows), *(tag("p", note, class_="hint") for note in table.notes))
 
 
 def _assertions_section(report: TaskReport) -> Markup | None:
@@ -195,18 +156,20 @@ def _assertions_section(report: TaskReport) -> Markup | None:
         tag("li", tag("b", report_text.VERDICT_SYMBOLS[outcome], title=outcome), text, class_=outcome)
         for outcome, text in results
     )
-    return _section("What was asserted", tag("ul", *entries, class_="signs"))
+    return section("What was asserted", tag("ul", *entries, class_="signs"))
 
 
 def _operations_section(report: TaskReport) -> Markup | None:
     headers, rows = report_text.operations_table(report)
-    table = _table([header.capitalize() for header in headers], rows)
-    return _section("Commands and queries", table) if table else None
+    table = data_table([header.capitalize() for header in headers], rows)
+    return section("Commands and queries", table) if table else None
 
 
 def _anomalies_section(report: TaskReport) -> Markup | None:
-    table = _table([header.capitalize() for header in report_text.ANOMALY_HEADERS], report_text.anomaly_rows(report))
-    return _section("Anomalies", table) if table else None
+    table = data_table(
+        [header.capitalize() for header in report_text.ANOMALY_HEADERS], report_text.anomaly_rows(report)
+    )
+    return section("Anomalies", table) if table else None
 
 
 def _timeline_section(report: TaskReport) -> Markup | None:
@@ -229,7 +192,7 @@ def _timeline_section(report: TaskReport) -> Markup | None:
         },
     }
     instructions = "Hover over the chart, or focus it and use the arrow keys, to see the values."
-    return _section(
+    return section(
         "What happened when",
         tag(
             "p",
@@ -256,7 +219,7 @@ def _advice_section(report: TaskReport) -> Markup:
     for suggestion in advice_for(report):
         command = (" ", tag("code", suggestion.command)) if suggestion.command else ()
         entries.append(tag("li", suggestion.text, *command))
-    return _section("What to do next", tag("ul", *entries))
+    return section("What to do next", tag("ul", *entries))
 
 
 def _steady_state_section(report: TaskReport) -> Markup | None:
@@ -273,7 +236,7 @@ def _steady_state_section(report: TaskReport) -> Markup | None:
         for probe in report.probes
     ]
     headers = ["Probe", "Type", "Checks", "Failed", "Could not run", "First failure"]
-    return _section("The steady state", _table(headers, rows))
+    return section("The steady state", data_table(headers, rows))
 
 
 def _first_failure(probe: ReportedProbe) -> str:
@@ -301,11 +264,11 @@ def _runs_section(report: TaskReport) -> Markup:
     hints = [f"The report has no data from {node.name}: {node.reason}." for node in report.missing]
     if omitted_count:
         hints.insert(0, f"{report_text.format_count(omitted_count)} more runs are in the JSON form of this report.")
-    table = _table(["Node", "Step", "Target", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
+    table = data_table(["Node", "Step", "Target", "Fault", "Ended as", "Active for", "Touched", "Why"], rows)
     if table and len(rows) > _MAX_EXPANDED_RUNS:
         table = tag("details", tag("summary", f"{len(rows)} runs"), table, class_="runs")
     empty_notice = None if rows or omitted_count else tag("p", "No step ran on any node.")
-    return _section("What each node did", table, empty_notice, *(tag("p", hint, class_="hint") for hint in hints))
+    return section("What each node did", table, empty_notice, *(tag("p", hint, class_="hint") for hint in hints))
 
 
 def _experiment_section(report: TaskReport) -> Markup:
@@ -333,17 +296,17 @@ def _experiment_section(report: TaskReport) -> Markup:
     unreached_steps = [step.name for step in report.task.steps if step.status == _NOT_REACHED]
     step_table = tag(
         "div",
-        _table(["Step", "Faults", "For", "Ended as"], rows),
+        data_table(["Step", "Faults", "For", "Ended as"], rows),
         tag("p", f"Not reached: {report_text.format_names(unreached_steps)}.", class_="hint")
         if unreached_steps
         else None,
     )
-    metadata = _definition_list(facts)
+    metadata = definition_list(facts)
     if report.experiment is None:
-        return _section("What was requested", step_table, metadata)
+        return section("What was requested", step_table, metadata)
     document = yaml.safe_dump(msgspec.to_builtins(report.experiment), sort_keys=False, allow_unicode=True, width=100)
     summary = tag("summary", f"The whole experiment, with every default and the seed {report.experiment.seed}")
-    return _section("What was requested", step_table, metadata, tag("details", summary, tag("pre", document)))
+    return section("What was requested", step_table, metadata, tag("details", summary, tag("pre", document)))
 
 
 _SECTIONS: Final = (
@@ -360,35 +323,3 @@ _SECTIONS: Final = (
     _runs_section,
     _experiment_section,
 )
-
-
-def _definition_list(facts: Mapping[str, str]) -> Markup:
-    """Return a definition list of the facts that are not empty."""
-    entries = (tag("div", tag("dt", name), tag("dd", value)) for name, value in facts.items() if value)
-    return tag("dl", *entries, class_="facts")
-
-
-def _section(title: str, *children: Markup | None) -> Markup:
-    return tag("section", tag("h2", title), *children)
-
-
-def _table(headers: Sequence[str], rows: Sequence[Sequence[str]], css_class: str | None = None) -> Markup | None:
-    """Return a table without its empty columns, or None if there are no rows.
-
-    On a narrow screen, each row becomes a list of labeled cells, unless `css_class` is `small`.
-    """
-    if not rows:
-        return None
-    columns = [(header, cells) for header, *cells in zip(headers, *rows, strict=True) if any(cells)]
-    body_rows = [
-        tag(
-            "tr",
-            *(
-                tag("td", cells[row_index] or "–", data_head=header, class_=None if cells[row_index] else "none")
-                for header, cells in columns
-            ),
-        )
-        for row_index in range(len(rows))
-    ]
-    header_row = tag("tr", *(tag("th", header, scope="col") for header, _ in columns))
-    return tag("table", tag("thead", header_row), tag("tbody", *body_rows), class_=css_class)

@@ -1,12 +1,13 @@
-"""Render a report as JSON. Its schema is `TaskReport` in openapi.json."""
+"""Render a report as JSON. Its schema is `TaskReport` or `ScanReport` in openapi.json."""
 
 from __future__ import annotations
 
 import msgspec
 
 from raftchaos.model.api.report import TaskReport
+from raftchaos.model.api.scan_report import ScanReport
 
 
-def render(report: TaskReport) -> str:
+def render(report: TaskReport | ScanReport) -> str:
     """Return the report as indented JSON."""
     return msgspec.json.format(msgspec.json.encode(report), indent=2).decode() + "\n"

@@ -27,7 +27,7 @@ from raftchaos.report import text as report_text
 from raftchaos.report.weak_spots import format_note
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-_ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
+ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
 _COUNTED_ELEMENTS: Final = {"tests": None, "failures": "failure", "errors": "error", "skipped": "skipped"}
 """Maps each count attribute of a suite to the child element that a case must have to be counted (None: all cases)."""
 _FAILED_STATUSES: Final = (RunStatus.FAILED, RunStatus.REVERT_FAILED)
@@ -44,9 +44,15 @@ class MissingReport(NamedTuple):
 
 def render(*reports: TaskReport | MissingReport) -> str:
     """Return an XML document with one test suite for each experiment."""
+    return render_suites(
+        [_missing_suite(report) if isinstance(report, MissingReport) else _report_suite(report) for report in reports]
+    )
+
+
+def render_suites(suite_elements: Sequence[XML.Element]) -> str:
+    """Return an XML document with the suites and their totals."""
     suites = XML.Element("testsuites", {"name": "raftchaos"})
-    for report in reports:
-        suites.append(_missing_suite(report) if isinstance(report, MissingReport) else _report_suite(report))
+    suites.extend(suite_elements)
     for attribute in _COUNTED_ELEMENTS:
         suites.attrib[attribute] = str(sum(int(suite.attrib[attribute]) for suite in suites))
     suites.attrib["time"] = f"{sum(float(suite.attrib['time']) for suite in suites):.3f}"
@@ -58,33 +64,34 @@ def render(*reports: TaskReport | MissingReport) -> str:
 def _report_suite(report: TaskReport) -> XML.Element:
     task = report.task
     cases = [
-        _case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict_outcome(report)),
+        build_case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict_outcome(report)),
         *_search_cases(report),
-        *(_case(probe.name, "steady state", 0.0, _probe_outcome(report, probe)) for probe in report.probes),
+        *(build_case(probe.name, "steady state", 0.0, _probe_outcome(report, probe)) for probe in report.probes),
         *(
-            _case(
+            build_case(
                 assertion.name,
                 "assertions",
                 0.0,
                 # `held` is whether the assertion held (None if unknown), and `told` describes the result.
-                (_ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
+                (ELEMENT_BY_VERDICT.get(report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held], ""), assertion.told),
             )
             for assertion in report_text.assertion_results(report)
         ),
         *(
-            _case(step.name, "steps", max(map(report_text.active_seconds, step.runs), default=0.0), _step_outcome(step))
+            build_case(
+                step.name, "steps", max(map(report_text.active_seconds, step.runs), default=0.0), _step_outcome(step)
+            )
             for step in task.steps
         ),
     ]
-    submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
-    suite = _suite(task.name, cases)
-    suite.attrib["timestamp"] = f"{submitted_at:%Y-%m-%dT%H:%M:%S}"
     summary_lines = [
         f"{task.id}: {report_text.headline(report)}",
         *tables.clients_table(report).as_lines(),
         *tables.dependencies_table(report).as_lines(),
     ]
-    XML.SubElement(suite, "system-out").text = "\n".join(summary_lines)
+    submitted_at = datetime.fromtimestamp(task.submitted_ms / 1000, UTC)
+    suite = build_suite(task.name, cases, summary_lines)
+    suite.attrib["timestamp"] = f"{submitted_at:%Y-%m-%dT%H:%M:%S}"
     return suite
 
 
@@ -93,10 +100,10 @@ def _missing_suite(missing: MissingReport) -> XML.Element:
         outcome = ("skipped", "not run, because the command ended before it submitted this experiment")
     else:
         outcome = ("error", f"no verdict: {missing.error.message}; {missing.error.hint}")
-    return _suite(missing.experiment, [_case("verdict", "experiment", 0.0, outcome)])
+    return build_suite(missing.experiment, [build_case("verdict", "experiment", 0.0, outcome)])
 
 
-def _suite(experiment: str, cases: Sequence[XML.Element]) -> XML.Element:
+def build_suite(experiment: str, cases: Sequence[XML.Element], output_lines: Sequence[str] = ()) -> XML.Element:
     """Return the suite of an experiment. The first case must be the verdict, which covers the whole duration."""
     counts = {
         name: str(sum(element is None or case.find(element) is not None for case in cases))
@@ -106,6 +113,8 @@ def _suite(experiment: str, cases: Sequence[XML.Element]) -> XML.Element:
     for case in cases:
         case.attrib["classname"] = f"{experiment}.{case.attrib['classname']}"
         suite.append(case)
+    if output_lines:
+        XML.SubElement(suite, "system-out").text = "\n".join(output_lines)
     return suite
 
 
@@ -119,16 +128,18 @@ def _search_cases(report: TaskReport) -> Iterator[XML.Element]:
     for spot in report.search.weak_spots:
         command = f"raftchaos report {report.task.id} --experiment {spot.number}"
         message = f"{spot.name} {spot.effect}: {spot.evidence}. `{command}` writes an experiment that reproduces it"
-        yield _case(spot.name, "weak spots", 0.0, ("failure", message))
+        yield build_case(spot.name, "weak spots", 0.0, ("failure", message))
     for note in (*report.search.warnings, *report.search.others):
         is_skipped = note.kind not in (NoteKind.HELD, NoteKind.RETRIES, NoteKind.WAITS, NoteKind.OUTLOOK)
-        case = _case(note.subject, f"search.{note.kind}", 0.0, ("skipped" if is_skipped else "", format_note(note)))
+        case = build_case(
+            note.subject, f"search.{note.kind}", 0.0, ("skipped" if is_skipped else "", format_note(note))
+        )
         if not is_skipped:
             XML.SubElement(case, "system-out").text = format_note(note)
         yield case
 
 
-def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XML.Element:
+def build_case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XML.Element:
     """Return a test case. `outcome` is the name of the result element (empty for a pass) and its message."""
     case = XML.Element("testcase", {"name": name, "classname": group, "time": f"{seconds:.3f}"})
     element, message = outcome
@@ -139,7 +150,7 @@ def _case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XM
 
 def _verdict_outcome(report: TaskReport) -> tuple[str, str]:
     lines = [report_text.headline(report), *(f"{diagnosis.text} {diagnosis.advice}" for diagnosis in report.diagnoses)]
-    return _ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), "\n".join(lines)
+    return ELEMENT_BY_VERDICT.get(report.task.verdict or Verdict.INCONCLUSIVE, ""), "\n".join(lines)
 
 
 def _probe_outcome(report: TaskReport, probe: ReportedProbe) -> tuple[str, str]:

@@ -27,16 +27,16 @@ def render(report: TaskReport) -> str:
 
 def _lines(report: TaskReport) -> Iterator[str]:
     task = report.task
-    yield f"# {_escape(task.name)}: {task.verdict or task.status}"
-    yield from ("", f"**{_escape(report_text.headline(report))}**")
+    yield f"# {escape(task.name)}: {task.verdict or task.status}"
+    yield from ("", f"**{escape(report_text.headline(report))}**")
     if task.description:
-        yield from ("", _escape(task.description))
+        yield from ("", escape(task.description))
     if report.search:
         yield from _search_lines(report.search)
     if report.diagnoses:
         yield from ("", "## Why it failed", "")
         for diagnosis in report.diagnoses:
-            yield f"- **{_escape(diagnosis.text)}** {_escape_outside_code(diagnosis.advice)}"
+            yield f"- **{escape(diagnosis.text)}** {escape_outside_code(diagnosis.advice)}"
     yield from _totals_lines("What clients saw", tables.clients_table(report))
     if assertions := report_text.assertion_results(report):
         yield from ("", "## What was asserted", "")
@@ -44,7 +44,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
             # `held` is whether the assertion held (None if unknown), and `told` describes the result.
             verdict = report_text.VERDICT_BY_ASSERTION_RESULT[assertion.held]
             description = assertion.told
-            yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {_escape(description)}"
+            yield f"- {report_text.VERDICT_SYMBOLS[verdict]} {escape(description)}"
     yield from _totals_lines("Calls through the proxies", tables.dependencies_table(report))
     yield from ("", "## What was done", "")
     runs, _ = report_text.runs_for_table(report)
@@ -61,7 +61,7 @@ def _lines(report: TaskReport) -> Iterator[str]:
         ]
         for step, run in runs
     ]
-    yield from _table(["step", "fault", "node", "target", "ended as", "active for", "affected", "why"], rows)
+    yield from table_lines(["step", "fault", "node", "target", "ended as", "active for", "affected", "why"], rows)
     if report.probes:
         yield from ("", "## The steady state", "")
         probe_rows = [
@@ -69,60 +69,57 @@ def _lines(report: TaskReport) -> Iterator[str]:
             [probe.name, probe.type, *map(report_text.format_count, (probe.asked, probe.bad, probe.unknown))]
             for probe in report.probes
         ]
-        yield from _table(["probe", "type", "checks", "failed", "could not run"], probe_rows)
+        yield from table_lines(["probe", "type", "checks", "failed", "could not run"], probe_rows)
     if report.operations:
         yield from ("", "## Commands and queries", "")
-        yield from _table(*report_text.operations_table(report))
+        yield from table_lines(*report_text.operations_table(report))
     if report.anomalies:
         yield from ("", "## Anomalies", "")
-        yield from _table(report_text.ANOMALY_HEADERS, report_text.anomaly_rows(report))
+        yield from table_lines(report_text.ANOMALY_HEADERS, report_text.anomaly_rows(report))
     yield from ("", "## What to do next", "")
     for suggestion in advice_for(report):
-        yield f"- {_escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
+        yield f"- {escape(suggestion.text)}" + (f" `{suggestion.command}`" if suggestion.command else "")
     yield from ("", f"Task `{task.id}`, {report_text.format_timestamp(task.started_ms or task.submitted_ms)}.")
     for node in report.missing:
-        yield from ("", f"The report has no data from {_escape(node.name)}: {_escape(node.reason)}.")
+        yield from ("", f"The report has no data from {escape(node.name)}: {escape(node.reason)}.")
 
 
 def _totals_lines(title: str, table: tables.Table) -> Iterator[str]:
     if table.rows:
         yield from ("", f"## {title}", "")
-        yield from _table(table.headers, table.rows)
+        yield from table_lines(table.headers, table.rows)
         for note in table.notes:
-            yield from ("", _escape(note))
+            yield from ("", escape(note))
 
 
 def _search_lines(search: SearchSummary) -> Iterator[str]:
-    yield from ("", "## Weak spots", "", _escape(report_text.as_sentence(search.total)))
+    yield from ("", "## Weak spots", "", escape(report_text.as_sentence(search.total)))
     if search.weak_spots:
         yield ""
     for spot in search.weak_spots:
         yield (
-            f"{spot.number}. **{_escape(spot.name)}** {_escape(spot.effect)}. "
-            f"{_escape(report_text.as_sentence(spot.evidence))}"
+            f"{spot.number}. **{escape(spot.name)}** {escape(spot.effect)}. "
+            f"{escape(report_text.as_sentence(spot.evidence))}"
         )
     for title, notes in (("Warnings", search.warnings), ("Other faults and pairs", search.others)):
         if notes:
             yield from ("", f"## {title}", "")
-            yield from (f"- {_escape_outside_code(format_note(note))}" for note in notes)
+            yield from (f"- {escape_outside_code(format_note(note))}" for note in notes)
     if search.risk:
         yield from ("", search.risk)
 
 
-def _table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
-    for row in (headers, ["---"] * len(headers)):
-        yield f"| {' | '.join(row)} |"
-    for row in rows:
-        yield f"| {' | '.join(map(_escape, row))} |"
+def table_lines(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Yield the lines of a table, with all text escaped."""
+    for row in (headers, ["---"] * len(headers), *rows):
+        yield f"| {' | '.join(map(escape, row))} |"
 
 
-def _escape_outside_code(text: str) -> str:
+def escape_outside_code(text: str) -> str:
     """Escape text for Markdown, but leave the code spans between backticks unchanged."""
-    return "".join(
-        f"`{fragment}`" if index % 2 else _escape(fragment) for index, fragment in enumerate(text.split("`"))
-    )
+    return "".join(f"`{fragment}`" if index % 2 else escape(fragment) for index, fragment in enumerate(text.split("`")))
 
 
-def _escape(text: str) -> str:
+def escape(text: str) -> str:
     """Join a text into one line, and escape all characters that Markdown would interpret."""
     return _SPECIAL_CHARACTERS.sub(r"\\\1", " ".join(text.splitlines()))

@@ -77,6 +77,11 @@ def format_count(count: int) -> str:
     return with_nonbreaking_spaces(f"{count:,}".replace(",", " "))
 
 
+def count_of(count: int, noun: str) -> str:
+    """Return a count with a noun whose plural ends in "s", such as "1 request" or "2 requests"."""
+    return f"{format_count(count)} {noun}{'' if count == 1 else 's'}"
+
+
 def format_latency(latency_ms: float | None) -> str:
     """Format a latency, or return a dash for None."""
     if latency_ms is None:

@@ -21,7 +21,7 @@ from raftchaos import limits
 from raftchaos.api.context import Context
 from raftchaos.errors import NotFound
 from raftchaos.http_server.fair_queue import CpuBudget
-from raftchaos.report.html import SCRIPT_HASH, STYLE_HASH
+from raftchaos.report.html_page import SCRIPT_HASH, STYLE_HASH
 
 STATIC_DIRECTORY: Final = Path(__file__).parents[2] / "console" / "static"
 INDEX_FILE: Final = "index.html"

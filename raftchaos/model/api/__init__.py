@@ -8,7 +8,7 @@ A class whose name ends in `Body` is a request. A *view* is the public form of s
 
 - `base` defines the base classes and the shared field types.
 - `tasks` covers validating, previewing, submitting and inspecting tasks, and `report` covers a task's report.
-- `diagnosis` defines the causes of a failure that a report can name.
+- `diagnosis` defines the causes of a failure that a report can name, and `scan_report` the report of a scan.
 - `cluster` covers the status of the cluster, its nodes, joining, and halts (emergency stops).
 - `faults` covers active faults, fault types and proxies.
 - `schedules` covers schedules and freezes (periods in which the cluster accepts no tasks).

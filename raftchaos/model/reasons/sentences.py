@@ -399,7 +399,7 @@ def _assertion(reason: assertions.AssertionReason) -> str:
             assert_never(reason)
 
 
-def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
+def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:  # noqa: C901 - one flat case for each reason
     probe = _quoted(reason.probe)
     match reason:
         case assertions.GoodAnswerShare(_, total, share, required_share):
@@ -407,6 +407,12 @@ def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
             return f"{probe} passed {100 * share:.4g} % of {total} checks during the faults, {expected}"
         case assertions.NoAnswersDuringFaults():
             return f"{probe} has no results from the time of the faults"
+        case assertions.AttemptsPerRequest(_, attempts, requests, limit):
+            rate = f"{attempts / requests:.1f} per request, expected fewer than {limit:g}"
+            return f"{requests} requests of {probe} made {attempts} attempts that met a fault: {rate}"
+        case assertions.WritesPerRequest(_, writes, requests, limit):
+            rate = f"{writes / requests:.1f} per request, expected fewer than {limit:g}"
+            return f"{requests} requests of {probe} made {writes} writes that are not idempotent: {rate}"
         case assertions.ProbeRecovered(_, after_seconds, limit_seconds):
             return f"{probe} recovered {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
         case assertions.ProbeHealthyAtOnce(_, limit_seconds):

@@ -1,0 +1,76 @@
+"""How to fix each kind of weakness of a service. The diagnosis of an experiment and a scan give the same advice.
+
+Every function returns full sentences. `names` stands for the dependencies that had the fault, such as "redis".
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_CLIENT_CONCLUSIONS: Final = {
+    "401": "that their credentials are wrong",
+    "403": "that they lack permission",
+    "404": "that the data does not exist",
+    "410": "that the data was deleted",
+}
+"""What a client concludes from a status."""
+
+
+def errors_from(names: str) -> str:
+    """Return a phrase for the errors that a service got from its dependencies, which may be unknown."""
+    return f"errors from {names}" if names else "the error"
+
+
+def add_timeout(names: str, setting: str = "") -> str:
+    """Return the fix for a request that waits too long. `setting` says how to set the timeout, if that is known."""
+    if not names:
+        return "Find out what the request waits for, and limit that wait with a timeout."
+    general = f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection."
+    return f"{setting or general} When it expires, use a fallback or respond with 503."
+
+
+def reconnect(names: str) -> str:
+    """Return the fix for a service that keeps failing after a fault."""
+    return f"Make the client for {names} discard broken connections and open new ones, and limit its backoff."
+
+
+def keep_running(names: str) -> str:
+    """Return the fix for a service that exits because of a fault."""
+    return f"Handle errors on the connection to {names}, including those of idle connections and background jobs."
+
+
+def report_failure(names: str) -> str:
+    """Return the fix for a service that reports a success although a dependency failed."""
+    return (
+        f"Check where the service ignores {errors_from(names)}, and make it report an error when it cannot complete "
+        "the response."
+    )
+
+
+def correct_status(names: str, status: str, *, is_redirect: bool) -> str:
+    """Return the consequence of a status that hides an outage, and its fix."""
+    if is_redirect:
+        consequence = "Users are sent elsewhere, and monitoring sees no error."
+    elif conclusion := _CLIENT_CONCLUSIONS.get(status):
+        consequence = f"Clients will conclude {conclusion}."
+    else:
+        consequence = "This status hides the outage."
+    return (
+        f"{consequence} Check where the service mistakes {errors_from(names)} for a missing session or record, and "
+        "respond with 503 instead."
+    )
+
+
+def make_fewer_calls(names: str, unit: str) -> str:
+    """Return the fix for a request whose calls add up. `unit` is the plural word for them, such as "queries"."""
+    return f"Make fewer {unit} to {names} per request: combine them, cache their results, or send them concurrently."
+
+
+def limit_retries() -> str:
+    """Return the fix for a retry storm."""
+    return "Limit retries: use few, with exponential backoff, at only one level of the call chain."
+
+
+def make_writes_idempotent() -> str:
+    """Return the fix for a write that takes effect twice."""
+    return "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless."

@@ -1,0 +1,87 @@
+"""Render the report of a scan as a self-contained HTML page, in the style of an experiment's report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from raftchaos.model.api.scan_report import DependencyMatrix, ReportedFinding, ScanReport
+from raftchaos.model.scan.results import ScanResult
+from raftchaos.report.html_page import data_table, definition_list, render_page, section, verdict_box, with_code_spans
+from raftchaos.report.markup import Markup, tag
+from raftchaos.report.scan.summary import acceptance_notes, new_findings
+from raftchaos.report.text import format_count, format_duration, format_latency
+
+
+def render(report: ScanReport) -> str:
+    """Return the report as an HTML page."""
+    result = report.result
+    facts = {
+        "Requests": format_count(len(result.requests)),
+        "Dependencies": format_count(len(result.dependencies)),
+        "Trials": format_count(result.trials),
+        "Duration": format_duration(result.duration_seconds),
+        "Task": report.task_id,
+    }
+    header = [tag("h1", "Scan"), verdict_box(report.verdict, report.summary), definition_list(facts)]
+    findings = [_finding_item(finding) for finding in new_findings(report)]
+    sections = [
+        section("Findings", tag("ol", *findings, class_="findings")) if findings else None,
+        _matrix_section(report.matrix),
+        _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
+        _list_section("Not reached", map(with_code_spans, report.not_reached)),
+        _list_section("Not touched", map(with_code_spans, report.untouched)),
+        _calls_section(result),
+    ]
+    return render_page(f"Scan: {report.verdict}", header, sections)
+
+
+def _finding_item(finding: ReportedFinding) -> Markup:
+    return tag(
+        "li",
+        tag("b", finding.title),
+        " ",
+        tag("span", finding.severity, class_=f"severity {finding.severity}"),
+        tag("p", finding.text),
+        tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix)),
+        tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
+    )
+
+
+def _matrix_section(matrix: DependencyMatrix) -> Markup | None:
+    rows = [
+        [row.request, *(tag("span", cell.text, class_=f"need {cell.need}") for cell in row.cells)]
+        for row in matrix.rows
+    ]
+    if not rows:
+        return None
+    return section(
+        "What each request needs",
+        data_table(["Request", *matrix.dependencies], rows),
+        tag("p", matrix.legend, class_="hint"),
+        *(tag("p", note) for note in matrix.notes),
+    )
+
+
+def _list_section(title: str, entries: Iterable[Sequence[str]]) -> Markup | None:
+    list_items = [tag("li", *fragments) for fragments in entries]
+    return section(title, tag("ul", *list_items)) if list_items else None
+
+
+def _calls_section(result: ScanResult) -> Markup | None:
+    """Return the calls that each request makes without faults."""
+    rows = []
+    for request in result.requests:
+        label = f"{request.name} ({format_latency(request.normal_seconds * 1000)})"
+        for dependency in dict.fromkeys(call.dependency for call in request.calls):
+            calls = (
+                call.name if call.count == 1 else f"{call.name} ({call.count} times)"
+                for call in request.calls
+                if call.dependency == dependency
+            )
+            rows.append([label, dependency, ", ".join(calls)])
+    rows += [
+        ["In the background", dependency.name, ", ".join(dependency.background_calls)]
+        for dependency in result.dependencies
+        if dependency.background_calls
+    ]
+    return section("Calls without faults", data_table(["Request", "Dependency", "Calls"], rows)) if rows else None

@@ -1,0 +1,38 @@
+"""Render the report of a scan as Markdown, for the summary of a CI job or for a pull request."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from raftchaos.model.api.scan_report import ScanReport
+from raftchaos.report.markdown import escape, escape_outside_code, table_lines
+from raftchaos.report.scan.summary import acceptance_notes, new_findings
+
+
+def render(report: ScanReport) -> str:
+    """Return the report as Markdown."""
+    return "\n".join(_lines(report)) + "\n"
+
+
+def _lines(report: ScanReport) -> Iterator[str]:
+    yield from (f"# Scan: {report.verdict}", "", f"**{escape(report.summary)}**")
+    for number, finding in enumerate(new_findings(report), start=1):
+        yield from ("", f"## {number}. {escape(finding.title)} ({finding.severity})")
+        yield from ("", escape(finding.text))
+        yield from ("", f"**Fix:** {escape_outside_code(finding.fix)}")
+    matrix = report.matrix
+    if matrix.rows:
+        yield from ("", "## What each request needs", "")
+        rows = [[row.request, *(cell.text for cell in row.cells)] for row in matrix.rows]
+        yield from table_lines(["request", *matrix.dependencies], rows)
+        yield from ("", escape(" ".join((matrix.legend, *matrix.notes))))
+    yield from _list_lines("Accepted findings", map(escape, acceptance_notes(report)))
+    yield from _list_lines("Not reached", map(escape_outside_code, report.not_reached))
+    yield from _list_lines("Not touched", map(escape_outside_code, report.untouched))
+    if report.task_id:
+        yield from ("", f"Task `{report.task_id}`.")
+
+
+def _list_lines(title: str, escaped_texts: Iterable[str]) -> list[str]:
+    bullets = [f"- {text}" for text in escaped_texts]
+    return ["", f"## {title}", "", *bullets] if bullets else []
