@@ -87,14 +87,21 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         peers: One or more API addresses (`HOST:PORT`), which are tried in turn. Write `http://HOST:PORT` for a peer
             that runs with `--insecure`.
         timeout: The number of seconds for which a call keeps retrying.
+        validation_timeout: The additional seconds for a call that sends a document. A peer that has just started on a
+            busy machine needs them to load its validator.
         credentials: The identity of the caller, such as `Credentials.of(TOKEN)`. Without credentials, the client uses
             the Unix socket of a peer that runs on this machine as the same OS user.
     """
 
     def __init__(
-        self, peers: Iterable[str] = (), *, timeout: float = 10.0, credentials: Credentials | None = None
+        self,
+        peers: Iterable[str] = (),
+        *,
+        timeout: float = 10.0,
+        validation_timeout: float = 0.0,
+        credentials: Credentials | None = None,
     ) -> None:
-        super().__init__(Transport(peers, timeout, credentials))
+        super().__init__(Transport(peers, timeout, credentials), validation_timeout)
         self._last_relayed_at = -math.inf
 
     async def __aenter__(self) -> Client:

@@ -46,8 +46,9 @@ def _encode_body(body: ApiRequestBody | None) -> bytes | None:
 class ClientBase:
     """Sends requests and decodes their responses. Paths are relative to the API's `PREFIX`."""
 
-    def __init__(self, transport: Transport) -> None:
+    def __init__(self, transport: Transport, validation_timeout: float) -> None:
         self._transport = transport
+        self._validation_timeout = validation_timeout
 
     async def _get(
         self,
@@ -91,6 +92,12 @@ class ClientBase:
             peer,
             attempt_timeout,
         )
+        return response
+
+    async def _post_document(self, path: str, response_type: type[A], body: ApiRequestBody) -> A:
+        """Send a POST request with a document, and keep retrying for as long as the peer may need to validate it."""
+        request = ApiRequest("POST", PREFIX + path, body=_encode_body(body), response_type=response_type)
+        response: A = await self._transport.call(request, timeout=self._transport.timeout + self._validation_timeout)
         return response
 
     async def _delete(

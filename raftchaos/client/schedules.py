@@ -33,7 +33,7 @@ class ScheduleCalls(ClientBase):
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             mandate: The user on whose behalf the caller saves the schedule.
         """
-        return await self._post("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
+        return await self._post_document("/schedules", ScheduleView, PreviewBody(document, list(scenarios), mandate))
 
     async def schedules(self) -> tuple[ScheduleView, ...]:
         """Return all schedules, sorted by name."""

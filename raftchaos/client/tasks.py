@@ -69,7 +69,9 @@ class TaskCalls(ClientBase):
         """
         submitted_id = task_id or new_task_id(document)
         try:
-            return await self._post("/tasks", TaskView, TaskBody(document, list(scenarios), mandate, submitted_id))
+            return await self._post_document(
+                "/tasks", TaskView, TaskBody(document, list(scenarios), mandate, submitted_id)
+            )
         except OutcomeUnknown as error:
             hint = InspectWith(f"raftchaos task show {submitted_id}", "whether it was accepted")
             raise OutcomeUnknown(error.message, hint=hint, details={"task": submitted_id}) from error
@@ -93,7 +95,7 @@ class TaskCalls(ClientBase):
         self, document: Mapping[str, Any], *, scenarios: Sequence[Mapping[str, Any]] = ()
     ) -> PreviewAnswer:
         """Return what the experiment would do now and whether it would be accepted, without running it."""
-        return await self._post("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
+        return await self._post_document("/tasks/preview", PreviewAnswer, PreviewBody(document, list(scenarios)))
 
     async def tasks(self, *, limit: int = limits.DEFAULT_PAGE_SIZE, after: str = "") -> Tasks:
         """Return a page of tasks. Unfinished tasks come first, followed by the others from newest to oldest.

@@ -109,6 +109,19 @@ async def test_an_outcome_that_stays_unknown_is_reported(served: ServedPeers, do
     assert caught.value.hint.command == f"raftchaos task show {caught.value.details['task']}"
 
 
+async def test_a_document_is_sent_again_while_the_peer_may_be_loading_its_validator(
+    served: ServedPeers, document: Document
+) -> None:
+    for peer in served.peers:
+        peer.error = Busy("this peer is still parsing your earlier documents")
+    async with insecure_client(served.addresses, timeout=0.1, validation_timeout=60) as client:
+        submitting = asyncio.create_task(client.submit(document, task_id="t-1"))
+        await until(lambda: all(peer.writes for peer in served.peers))
+        for peer in served.peers:
+            peer.error = None
+        assert (await submitting).id == "t-1"
+
+
 async def test_a_busy_peer_is_tried_again(served: ServedPeers, document: Document) -> None:
     served.peers[0].error = Busy("256 proposals are in flight")
     async with insecure_client(served.addresses[:1]) as client:
