@@ -4,4 +4,8 @@ It runs in the client's process, which owns the user's command and credentials. 
 trials to run and what they mean.
 
 - `ports` defines the requests and the service as the runner sees them.
+- `runner` has the main loop, `Scanner`, which also reproduces weaknesses. It begins with `learner`.
+- `trial_runner` carries out one trial, and `held_calls` several that overlap.
+- `health` waits for the service to recover between trials, and restarts it.
+- `tracer` switches faults and collects calls, and `sends` keeps track of the requests in flight.
 """

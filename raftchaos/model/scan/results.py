@@ -57,7 +57,10 @@ class LaterRequestsFailed(_TaggedEvidence, frozen=True, tag="later_requests_fail
 
 
 class NeverRecovered(_TaggedEvidence, frozen=True, tag="never_recovered"):
-    """Recovery: the request still failed when the scan stopped waiting."""
+    """Recovery: the request still failed when the scan stopped waiting.
+
+    If the outcome is good, the request succeeded without the dependency, to which the service never reconnected.
+    """
 
     failed_requests: Count
     waited_seconds: Finite
@@ -235,6 +238,8 @@ class NotReachedReason(StrEnum):
     """The check needs concurrent requests, and the request is a command or a function."""
     TOO_MANY_CALLS = "too_many_calls"
     """The request makes more calls than a scan tries or records."""
+    SIMILAR_FINDING = "similar_finding"
+    """The trial takes seconds, and the same check already has a finding for this dependency."""
     SERVICE_DOWN = "service_down"
     """The service had exited or had not recovered, and could not be restarted."""
     WRITES_NOT_ALLOWED = "writes_not_allowed"

@@ -99,6 +99,11 @@ def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - 
                 f"After {_past_fault(finding)}, {count_of(failed_requests, 'later request')} failed: {request} "
                 f"{describe_outcome(outcome)}. It worked again after {_precise_duration(recovery_seconds)}."
             )
+        case results.NeverRecovered(_, waited_seconds, outcome) if outcome.is_good:
+            return (
+                f"After {_past_fault(finding)}, the service did not reconnect within "
+                f"{format_duration(waited_seconds)}: {request} still succeeded, but without {name}."
+            )
         case results.NeverRecovered(failed_requests, waited_seconds, outcome):
             return (
                 f"After {_past_fault(finding)}, the service did not recover within {format_duration(waited_seconds)}: "

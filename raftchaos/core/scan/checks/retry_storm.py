@@ -1,0 +1,116 @@
+"""The retry storm check: a failing call must not be repeated many times without a pause, or against `Retry-After`."""
+
+from __future__ import annotations
+
+import statistics
+from collections import Counter
+from collections.abc import Sequence
+from http import HTTPStatus
+from itertools import pairwise
+from typing import Final
+
+from raftchaos.core.scan import faults
+from raftchaos.core.scan.checks.base import Check, Plan, Weakness
+from raftchaos.core.scan.knowledge import Knowledge
+from raftchaos.core.scan.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.core.scan.trials import Observation, Stage
+from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.model.scan.results import (
+    CheckName,
+    RapidRetries,
+    RetryAfterIgnored,
+    Severity,
+)
+
+_MIN_ATTEMPTS: Final = 8
+"""The number of attempts that make a storm. Common clients try up to five times, and two layers of three make nine."""
+_MIN_PAUSE_SECONDS: Final = 0.025
+"""The median pause that counts as backing off. A busy machine lengthens pauses, so it cannot cause a finding."""
+_RETRY_AFTER_SECONDS: Final = 1
+"""The shortest delay that the header can ask for."""
+_RETRY_AFTER_TOLERANCE: Final = 0.5
+"""The share of the requested delay that a client must wait. Some add jitter to it."""
+_CONNECTIONS_PER_CALL: Final = 2
+"""The connections that one call may cause during an outage: its own, and one to write a fallback value to a cache."""
+
+
+def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
+    for call in faults.sample_of_targets(profile, dependency):
+        yield from faults.lasting_failures(profile, call)
+        if call.protocol is CallProtocol.HTTP:
+            parameters = {"statusCode": 429, "headers": {"Retry-After": str(_RETRY_AFTER_SECONDS)}}
+            yield faults.single_failure(profile, call, "http_error", parameters)
+
+
+def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledge) -> Weakness | None:
+    trial = observation.trial
+    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
+        return _judge_retry_after(observation, profile)
+    calls = [call for call in observation.calls if call.proxy == trial.dependency]
+    if trial.stage is Stage.LASTING_FAILURE:
+        attempts = _repeated_calls(calls, profile)
+    elif trial.stage is Stage.OUTAGE and not knowledge.background.uses(trial.dependency):
+        attempts = _repeated_connections(calls, profile.calls_to(trial.dependency))
+    else:
+        return None
+    if not attempts or statistics.median(_pauses(attempts, calls)) >= _MIN_PAUSE_SECONDS:
+        return None
+    duration = attempts[-1].started_at - attempts[0].started_at
+    return Weakness(Severity.MEDIUM, RapidRetries(len(attempts), duration), "rapid_retries")
+
+
+def _repeated_calls(calls: Sequence[Call], profile: RequestProfile) -> list[Call]:
+    """Return the failed attempts if there are far more than the request normally makes, or else an empty list."""
+    failed = [call for call in calls if call.fault_ids]
+    normal = profile.distinct_call(failed[0]) if failed else None
+    if normal is None:
+        return []
+    # A pool that finds one idle connection broken after the other is not retrying the dependency.
+    new_connections = {call.connection for call in calls if call.kind is CallKind.CONNECT}
+    attempts = [
+        call
+        for call in failed
+        if call is failed[0] or call.outcome is CallOutcome.ERROR or call.connection in new_connections
+    ]
+    repetitions = max(Counter(call.digest for call in attempts).values())
+    is_storm = (
+        repetitions >= _MIN_ATTEMPTS * normal.max_repetitions or len(attempts) >= _MIN_ATTEMPTS * normal.max_count
+    )
+    return attempts if is_storm else []
+
+
+def _repeated_connections(calls: Sequence[Call], normal_calls: Sequence[DistinctCall]) -> list[Call]:
+    """Return the attempts to connect if there are far more than the request has calls, or else an empty list."""
+    attempts = [call for call in calls if call.kind is CallKind.CONNECT]
+    expected = _CONNECTIONS_PER_CALL * sum(call.max_count for call in normal_calls)
+    return attempts if expected and len(attempts) >= _MIN_ATTEMPTS * expected else []
+
+
+def _pauses(attempts: Sequence[Call], calls: Sequence[Call]) -> list[float]:
+    """Return the longest silence between each two attempts. The time that reconnecting takes is not a pause."""
+    attempt_ids = {call.id for call in attempts}
+    pauses: list[float] = []
+    for before, after in pairwise(call for call in calls if attempts[0].id <= call.id <= attempts[-1].id):
+        if before.id in attempt_ids:
+            pauses.append(0.0)
+        pauses[-1] = max(pauses[-1], after.started_at - (before.ended_at or before.started_at))
+    return pauses
+
+
+def _judge_retry_after(observation: Observation, profile: RequestProfile) -> Weakness | None:
+    rejected = next((call for call in observation.affected_calls if call.status == HTTPStatus.TOO_MANY_REQUESTS), None)
+    normal = profile.distinct_call(rejected) if rejected else None
+    if rejected is None or normal is None:
+        return None
+    same_calls = [
+        call for call in observation.calls if call_key(call) == call_key(rejected) and call.digest == rejected.digest
+    ]
+    if len(same_calls) <= normal.max_repetitions:
+        return None
+    waited = same_calls[-1].started_at - rejected.started_at
+    if waited >= _RETRY_AFTER_TOLERANCE * _RETRY_AFTER_SECONDS:
+        return None
+    return Weakness(Severity.LOW, RetryAfterIgnored(_RETRY_AFTER_SECONDS, waited), "retry_after_ignored")
+
+
+CHECK = Check(CheckName.RETRY_STORM, plan, judge)

@@ -1,0 +1,19 @@
+"""The settings of a scan."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class ScanSettings:
+    """The time limits of a scan."""
+
+    timeout_seconds: float = 10.0
+    """How long a request may wait for a dependency. A longer wait is a finding of the timeout check."""
+    recovery_seconds: float = 10.0
+    """How long a service may keep failing after a single failed call. A longer time is a finding, too."""
+    startup_seconds: float = 60.0
+    """How long a restarted service may take until it responds well."""
+    budget_seconds: float = 600.0
+    """The time after which the scan stops, and lists the remaining trials as not reached."""

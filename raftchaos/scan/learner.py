@@ -1,0 +1,69 @@
+"""The first phase of a scan, which watches the idle service and then sends each request without faults."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from raftchaos.core.scan.knowledge import Knowledge
+from raftchaos.core.scan.learning import Background, RequestTraits, Sample, has_enough_samples, learn_profile
+from raftchaos.model.scan.calls import Call
+from raftchaos.model.scan.progress import LearningStarted, ScanEvent
+from raftchaos.scan.ports import ScanRequest
+from raftchaos.scan.sends import Sends
+from raftchaos.scan.tracer import Tracer, now
+
+_IDLE_SECONDS: Final = 0.5
+"""How long the idle service is watched. A poller with a longer period cannot follow every send of a quick request."""
+_MAX_IDLE_SECONDS: Final = 5.0
+_IDLE_FACTOR: Final = 2.0
+"""For a slow request, the idle service is watched this many times as long as one send takes."""
+_LINGER_SECONDS: Final = 0.06
+"""How long after a response further calls are awaited, such as one that saves the session."""
+
+
+async def learn(
+    requests: Sequence[ScanRequest], tracer: Tracer, knowledge: Knowledge, on_event: Callable[[ScanEvent], None]
+) -> None:
+    """Add the background traffic and the profile of each request to `knowledge`."""
+    samples_by_traits: dict[RequestTraits, list[Sample]] = {}
+    for request in requests:
+        on_event(LearningStarted(request.name))
+        await request.prepare()
+        traits = RequestTraits(request.name, request.writes, request.is_concurrent)
+        # A command may be a whole test suite, so only the budget limits its time.
+        timeout = knowledge.settings.timeout_seconds if request.is_concurrent else knowledge.settings.budget_seconds
+        samples = samples_by_traits[traits] = []
+        while not has_enough_samples(traits, samples):
+            samples.append(await _sample(request, timeout, tracer))
+
+    # This comes last, because a service that has just started is still busy with migrations and the like.
+    longest_send = max(
+        (
+            samples[-1].watched_until - samples[-1].sent_at
+            for traits, samples in samples_by_traits.items()
+            if traits.is_concurrent and samples[-1].outcome.is_good
+        ),
+        default=0.0,
+    )
+    idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
+    knowledge.background = Background(await _watch(tracer, now(), idle_seconds), idle_seconds)
+    for traits, samples in samples_by_traits.items():
+        knowledge.profiles[traits.name] = learn_profile(traits, samples, knowledge.background)
+
+
+async def _sample(request: ScanRequest, timeout: float, tracer: Tracer) -> Sample:
+    await tracer.refresh()
+    tracer.forget()
+    async with Sends(tracer) as sends:
+        send = sends.start(request, timeout)
+        await sends.wait([send], math.inf)
+    response = send.response()
+    calls = await _watch(tracer, send.sent_at, _LINGER_SECONDS)
+    return Sample(response.outcome, send.sent_at, send.sent_at + response.seconds, now(), calls)
+
+
+async def _watch(tracer: Tracer, since: float, seconds: float) -> tuple[Call, ...]:
+    await tracer.watch(seconds)
+    return tuple(tracer.calls_since(since))

@@ -1,0 +1,95 @@
+"""The runner's view of the proxies: the faults that are active, and the calls that the proxies have seen."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.clock import SystemClock
+from raftchaos.core.ports.scan import ScanSession
+from raftchaos.model.scan.calls import Call, CallProtocol, ProxyClient
+from raftchaos.model.scan.trials import TrialFault
+
+now: Final = SystemClock.boot
+"""Returns the time on the clock with which the proxies stamp calls."""
+
+_MAX_CALLS: Final = 100_000
+"""The number of calls that are kept from one trial, which take about 40 MB."""
+_FIRST_POLL_SECONDS: Final = 0.005
+_MAX_POLL_SECONDS: Final = 0.1
+"""Most waits end within milliseconds, so polling starts fast. It then slows down to leave the service the processor."""
+
+
+class Tracer:
+    """Switches the faults of a session, and accumulates its trace. Its methods raise `ScanEnded` after a halt."""
+
+    def __init__(self, session: ScanSession) -> None:
+        self._session = session
+        self._fault_numbers = itertools.count(1)
+        self._faults: list[TrialFault] = []
+        self._calls: dict[int, Call] = {}
+        self._affected: dict[str, int] = {}
+        self.clients: dict[str, ProxyClient] = {}
+        """The client of each proxy that has had a connection."""
+        self.dropped_calls = 0
+
+    async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
+        """Inject faults in addition to the active ones, and return them with the unique IDs that they were given."""
+        injected = [replace(fault, id=f"{fault.type}-{next(self._fault_numbers)}") for fault in faults]
+        self._faults += injected
+        await self.refresh()
+        return injected
+
+    async def revert(self, faults: Iterable[TrialFault]) -> None:
+        reverted_ids = {fault.id for fault in faults}
+        self._faults = [fault for fault in self._faults if fault.id not in reverted_ids]
+        await self.refresh()
+
+    async def revert_all(self) -> None:
+        await self.revert(self._faults)
+
+    async def refresh(self) -> None:
+        """Fetch the calls that have started or changed."""
+        trace = await self._session.exchange(self._faults)
+        self._affected.update(trace.affected)
+        self.dropped_calls += trace.dropped_calls
+        for call in trace.calls:
+            self.clients.setdefault(call.proxy, ProxyClient(call.proxy, CallProtocol.TCP))
+            if call.id in self._calls or len(self._calls) < _MAX_CALLS:
+                self._calls[call.id] = call
+            else:
+                self.dropped_calls += 1
+        self.clients.update((client.proxy, client) for client in trace.clients)
+
+    async def wait_until(self, condition: Callable[[], bool], timeout: float) -> bool:
+        """Refresh the trace until a condition holds or `timeout` seconds have passed. Return whether it holds."""
+        deadline = now() + timeout
+        interval = _FIRST_POLL_SECONDS
+        while not condition() and now() < deadline:
+            await asyncio.sleep(min(interval, max(0.0, deadline - now())))
+            interval = min(1.5 * interval, _MAX_POLL_SECONDS)
+            await self.refresh()
+        return condition()
+
+    async def watch(self, seconds: float) -> None:
+        """Keep refreshing the trace for some time."""
+        await self.wait_until(lambda: False, seconds)
+
+    def calls_since(self, start: float) -> list[Call]:
+        """Return the calls that started at or after a time, in order."""
+        return sorted((call for call in self._calls.values() if call.started_at >= start), key=lambda call: call.id)
+
+    def calls_affected_by(self, fault: TrialFault) -> list[Call]:
+        return [call for call in self._calls.values() if fault.id in call.fault_ids]
+
+    def has_affected_traffic(self, fault: TrialFault) -> bool:
+        return self._affected.get(fault.id, 0) > 0
+
+    def forget(self) -> None:
+        """Discard the trace so far."""
+        self._calls.clear()
+        self._affected.clear()
