@@ -46,7 +46,7 @@ def _encode_body(body: ApiRequestBody | None) -> bytes | None:
 class ClientBase:
     """Sends requests and decodes their responses. Paths are relative to the API's `PREFIX`."""
 
-    def __init__(self, transport: Transport, validation_timeout: float) -> None:
+    def __init__(self, transport: Transport, validation_timeout: float = 0.0) -> None:
         self._transport = transport
         self._validation_timeout = validation_timeout
 
