@@ -316,6 +316,10 @@ Beyond this, the limit for each connection drops to PROXY_BUFFER_BYTES.
 """
 MAX_SHAPED_BYTES: Final = 64 * 1024
 """The buffer of a fault that slows or stops a stream. It is small, so that the sender gets backpressure."""
+MAX_OPEN_CALLS: Final = 16_384
+"""The number of unanswered calls that are tracked on one connection. One read of a Redis pipeline may hold 10,000."""
+MAX_RECORDED_CALLS: Final = 20_000
+"""The number of calls that a proxy keeps during a scan until they are fetched. Each takes about 1 KiB."""
 MAX_PIPELINED_REQUESTS: Final = 1_024
 """Reading pauses when a connection has this many unanswered requests."""
 MAX_HTTP2_STREAMS: Final = 1_024

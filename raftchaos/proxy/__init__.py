@@ -17,12 +17,15 @@ or Redis, so that a fault can act on whole messages. The term comes from Envoy.
 into a proxy. A toxic is the state and behavior of one fault on one connection. The engine calls the toxic's hooks,
 which delay, change, answer or drop traffic. The term "toxic" comes from toxiproxy.
 
+**Call** (`raftchaos.proxy.calls`). One request with its reply, in any protocol. Protocol filters report calls, so that
+any fault can be limited to one of them and a scan can record them.
+
 **Lease** (`raftchaos.proxy.runtime.fault_table`). The time until which faults may stay active. The node's main process
 keeps extending the lease through the control socket. When the lease expires, the data plane reverts the faults by
 itself and continues to relay traffic.
 
 The subpackages are `control` (the control socket and supervision), `runtime` (sockets and timers), `engine`,
-`protocols`, `tls`, `faults`, `explore` and `stats`. DESIGN.md gives the reasons for the design.
+`protocols`, `calls`, `tls`, `faults`, `explore` and `stats`. DESIGN.md gives the reasons for the design.
 
 This module imports nothing, so that other processes can import `raftchaos.proxy.control` without loading the rest of
 the package.

@@ -1,7 +1,8 @@
 """The shared parameters of the proxy faults, which select the connections and requests that a fault affects.
 
 A *matcher* (`match`) selects traffic by its properties. A *sample* selects a stable percentage of the users, and leaves
-the others as a control group. `probability` then selects a random share of the traffic that both have selected.
+the others as a control group. `probability` then selects a random share of the traffic that both have selected. `call`
+narrows a fault down to single calls, such as the second COMMIT, in any protocol.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.faults.base import FaultParameters, FaultType
+from raftchaos.model.scan.calls import CONNECT_CALL
 from raftchaos.model.schema.base import INTERNAL, ONE_OR_MORE, UNIQUE_ITEMS, SpecModel
 from raftchaos.model.schema.secrets import SECRET
 from raftchaos.model.schema.values import (
@@ -30,6 +32,7 @@ from raftchaos.model.schema.values import (
     StatusPatterns,
 )
 from raftchaos.model.schema.violations import FieldConflict, Violation
+from raftchaos.records.record import MAX_INT64
 
 _CONNECTION_FIELDS: Final = ("client_address", "host")
 
@@ -119,6 +122,37 @@ class ConnectionSample(Sample):
     ] = "clientAddress"
 
 
+_CallNumber = Annotated[int, Meta(ge=1, le=MAX_INT64)]
+
+
+class CallSelection(SpecModel):
+    """Selects calls by their names and their order. Each proxy counts over all its connections, from the injection."""
+
+    name: Annotated[
+        Globs | None,
+        "Name of the call, such as COMMIT, SELECT users, GET (Redis) or POST /charges, or a list; if omitted, any "
+        "call. Case is ignored. A * matches any characters, or one segment if it stands alone in a path. The name "
+        "connect selects new connections as a whole.",
+    ] = None
+    after: Annotated[
+        Globs | None, "Name of the previous call on the same connection, or a list; if omitted, any or none."
+    ] = None
+    number: Annotated[_CallNumber, "Position of the first affected call among the matching calls; default 1."] = 1
+    count: Annotated[
+        _CallNumber | None, "Number of consecutive matching calls that are affected; if omitted, all from `number` on."
+    ] = None
+
+    @property
+    def is_connect(self) -> bool:
+        """Whether new connections are selected, rather than the calls that they carry."""
+        return any(name.lower() == CONNECT_CALL for name in self.name or ())
+
+    def validate(self) -> Violation | None:
+        if self.is_connect and (len(self.name or ()) > 1 or self.after is not None):
+            return FieldConflict("the name connect on its own, without other names and without after")
+        return None
+
+
 class ProxyParameters(FaultParameters):
     """The parameters of any fault that a proxy injects.
 
@@ -149,9 +183,19 @@ class ProxyParameters(FaultParameters):
         "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
         "clients form the control group.",
     ] = None
+    call: Annotated[
+        CallSelection | None,
+        "Affects only the selected calls, such as HTTP requests, Redis commands or SQL statements: {name, after, "
+        "number, count}. `{}` selects every call. With `call`, `probability` is a share of the selected calls.",
+    ] = None
     # The position of this fault among the faults of a proxy. The toxiproxy-compatible API sets it, so that faults
     # created through that API apply in the order of their creation.
     order: Annotated[int, INTERNAL] = 0
+
+    @property
+    def selects_connection_attempts(self) -> bool:
+        """Whether the parameter `call` counts new connections, rather than the calls that they carry."""
+        return self.call is not None and self.call.is_connect
 
     @property
     def needs_issued_certificate(self) -> bool:
@@ -175,6 +219,25 @@ class ConnectionFaultParameters(ProxyParameters):
         "Affects only a sample of the clients: {percent, by}. The sample is the same on every node, and the other "
         "clients form the control group.",
     ] = None
+
+
+class ConnectionAttemptParameters(ConnectionFaultParameters):
+    """The parameters of a fault that acts on the opening or closing of connections, and so cannot affect one call."""
+
+    call: Annotated[
+        CallSelection | None,
+        "Affects only some of the new connections, which are counted from the injection: {number, count}.",
+    ] = None
+
+    @property
+    def selects_connection_attempts(self) -> bool:
+        return self.call is not None
+
+    def validate(self) -> Violation | None:
+        call = self.call
+        if call is not None and not call.is_connect and (call.name is not None or call.after is not None):
+            return FieldConflict("call with only number and count: this fault affects whole connections, not calls")
+        return None
 
 
 class RequestSelectionParameters(ProxyParameters):

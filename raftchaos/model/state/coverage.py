@@ -70,6 +70,9 @@ OTHER_PROTOCOL_COUNTERS: Final = {
 NOT_HTTP_COUNTER: Final = "skipped_not_http"
 """The counter in which an HTTP fault counts the connections of a protocol that the proxy does not know."""
 
+SUBSCRIBED_COUNTER: Final = "subscribed"
+"""The counter of Redis connections that only receive messages, after SUBSCRIBE, MONITOR, SYNC or PSYNC."""
+
 NOT_MATCHED_COUNTERS: Final = frozenset(
     {
         UNMATCHED_COUNTER,
@@ -77,7 +80,7 @@ NOT_MATCHED_COUNTERS: Final = frozenset(
         *OTHER_PROTOCOL_COUNTERS.values(),
         "control",  # Outside of the fault's `sample`.
         "passed",  # Spared by the fault's `probability`.
-        "subscribed",  # Redis subscribers, which only receive messages.
+        SUBSCRIBED_COUNTER,
     }
 )
 

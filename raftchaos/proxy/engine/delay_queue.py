@@ -6,10 +6,14 @@ from collections import deque
 from typing import Final
 
 from raftchaos import limits
+from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.protocols.http1.framing import Exchange
 
 NEVER: Final = float("inf")
 """The time of an event that is not scheduled."""
+
+QueuedChunk = tuple[float, bytes, Exchange | None, ActiveCall | None]
+"""The due time of some bytes, the bytes, and the HTTP/1.1 exchange and the call to which they belong, if any."""
 
 
 class BufferBudget:
@@ -28,27 +32,26 @@ class DelayQueue:
 
     def __init__(self, budget: BufferBudget) -> None:
         self._budget = budget
-        self.chunks: deque[tuple[float, bytes, Exchange | None]] = deque()
-        """The queued chunks, oldest first. Each is a tuple of its due time, its bytes and its HTTP exchange.
-
-        An *exchange* is a request with its response. For data of other protocols, the exchange is None.
-        """
+        self.chunks: deque[QueuedChunk] = deque()
+        """The queued chunks, oldest first."""
         self._last_due_at = 0.0
         self.queued_bytes = 0
 
-    def push(self, due_at: float, data: bytes, exchange: Exchange | None = None) -> None:
+    def push(
+        self, due_at: float, data: bytes, exchange: Exchange | None = None, call: ActiveCall | None = None
+    ) -> None:
         """Queue `data` until `due_at`, or until all earlier data is due if that is later."""
         self._last_due_at = max(self._last_due_at, due_at)
-        self.chunks.append((self._last_due_at, data, exchange))
+        self.chunks.append((self._last_due_at, data, exchange, call))
         self._account(len(data))
 
-    def pop_due(self, now: float) -> list[tuple[float, bytes, Exchange | None]]:
+    def pop_due(self, now: float) -> list[QueuedChunk]:
         """Remove and return the chunks that are due."""
         due_chunks = []
         due_bytes = 0
         while self.chunks and self.chunks[0][0] <= now:  # The first element of a chunk is its due time.
             chunk = self.chunks.popleft()
-            _, data, _ = chunk
+            _, data, _, _ = chunk
             due_bytes += len(data)
             due_chunks.append(chunk)
         self._account(-due_bytes)
@@ -56,11 +59,11 @@ class DelayQueue:
 
     def replace_chunk(self, index: int, data: bytes) -> None:
         """Replace the bytes of the chunk at `index`, keeping its due time."""
-        due_at, old_data, exchange = self.chunks[index]
-        self.chunks[index] = due_at, data, exchange
+        due_at, old_data, exchange, call = self.chunks[index]
+        self.chunks[index] = due_at, data, exchange, call
         self._account(len(data) - len(old_data))
 
-    def flush(self) -> list[tuple[float, bytes, Exchange | None]]:
+    def flush(self) -> list[QueuedChunk]:
         """Remove and return all chunks."""
         self._last_due_at = 0.0
         return self.pop_due(NEVER)

@@ -24,8 +24,11 @@ All times are CLOCK_BOOTTIME seconds. Private methods append their commands to t
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 from raftchaos import limits
+from raftchaos.model.scan.calls import CONNECT_CALL, CallKind, CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
 from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -35,11 +38,14 @@ from raftchaos.proxy.protocols.http1.filter import Http1Filter
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.stats.counters import ProxyCounters
 
+_CONNECT: Final = CallDescription(CallProtocol.TCP, CONNECT_CALL, CallKind.CONNECT, is_idempotent=True)
+
 
 class Engine:
     """The state machine of one connection. After a `Close` or `Reset` command, it returns no more commands."""
 
     __slots__ = (
+        "_calls",
         "_chain",
         "_client_gave_up",
         "_http_filter",
@@ -57,7 +63,8 @@ class Engine:
         self._stats = stats
         self._pipeline = Pipeline(budget)
         self._http_filter = Http1Filter(stats, self._pipeline, self._update_passive)
-        self._chain = ToxicChain(self._http_filter)
+        self._calls = self._pipeline.calls
+        self._chain = ToxicChain(self._http_filter, self._calls)
         # Whether the client has half-closed and expects no response. A client that half-closes directly after a
         # request still expects one.
         self._client_gave_up = False
@@ -93,9 +100,13 @@ class Engine:
         self._update_toxics(now, out)
         # Faults that are still waiting to be attached must also treat this connection as new.
         self._chain.is_new = self._chain.kubelet_detector is not None or self._chain.awaits_server_name
+        connect_call = self._calls.begin(_CONNECT, now) if self._calls.is_active else None
         self._advance(now, out)
         if not self.is_ended:
             out.insert(0, Connect())
+            if connect_call is not None:
+                self._calls.complete(connect_call, now)
+                self._calls.end_delivered_calls()
         elif self._pipeline.opaque_timer is not None:
             self._pipeline.opaque_timer.abandon_request()
         else:  # A fault ended the connection before the client could send anything.
@@ -133,11 +144,14 @@ class Engine:
         out: list[Command] = []
         if self.is_ended:
             return out
+        self._calls.now = now
         if direction == UPSTREAM:
             # A client that closes before it has been identified is not counted as a real client.
             self._on_client_identified(now, out, is_real_client=False)
             self._client_gave_up = not self._http_filter.just_sent_request(now)
             self._record_client_departure(now)
+            if self._client_gave_up:
+                self._calls.on_client_close()
             if self._pipeline.opaque_timer is not None:
                 self._pipeline.opaque_timer.on_client_close(now)
             # The filter returns True if the EOF can be forwarded now.
@@ -167,6 +181,8 @@ class Engine:
             if self._pipeline.opaque_timer is not None:
                 self._pipeline.opaque_timer.on_client_close(now)
             self._record_client_departure(now)
+            self._calls.now = now
+            self._calls.on_client_close()
             self._finish(Reset(), out)
             return out
         self._end_opaque_exchange()
@@ -347,6 +363,7 @@ class Engine:
         self._chain.is_new = False
 
     def _update_toxics(self, now: float, out: list[Command]) -> None:
+        self._calls.now = now
         for toxic in self._chain.update(now):
             self._apply_close_request(toxic, now, out)
             if self.is_ended:
@@ -362,6 +379,8 @@ class Engine:
             return
         http_filter = self._http_filter
         pipeline = self._pipeline
+        calls = self._calls
+        calls.now = now
         if http_filter.pending_replies:
             http_filter.send_due(now, out)
         if self._chain.closing_toxics or pipeline.close_mode or http_filter.close_mode is not None:
@@ -378,6 +397,11 @@ class Engine:
             next_due_at = pipeline.next_due_at()
         elif http_filter.undelivered_exchanges:
             http_filter.record_delivered(now)
+        if calls.is_active:
+            if pipeline.eof_sent[DOWNSTREAM]:
+                calls.on_connection_lost()
+            else:
+                calls.end_delivered_calls()
         self._update_passive()
         self._schedule_wake(next_due_at, out)
 
@@ -412,6 +436,8 @@ class Engine:
         `toxic.cut_mode` ends the streams at the toxic's position in the pipeline, so data that has already passed the
         toxic is still delivered. `toxic.close_mode` applies to the whole connection.
         """
+        if toxic.cut_mode is not None or toxic.close_mode is not None:
+            self._calls.mark_all_affected(toxic)
         if toxic.cut_mode is not None:
             cut_mode = toxic.cut_mode
             toxic.cut_mode = None

@@ -7,6 +7,8 @@ Each toxic that shapes a direction is a *stage* with its own delay queue. Data p
 their faults. When a fault is reverted, the data queued in its stage moves on to the next stage. The queues of the other
 stages are not flushed. The end of a stream (EOF) travels through the same stages after the data, as an empty chunk.
 
+While a fault needs to know the *calls* of the connection, data is labeled with its call as it enters the pipeline.
+
 An *exchange* is an HTTP request with its response. The *fast path* is code that relays simple traffic without this
 pipeline. Methods append the resulting commands to the list `out`.
 """
@@ -15,6 +17,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command, Pause, Resume, Send, Shutdown
 from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget, DelayQueue
 from raftchaos.proxy.engine.toxic import ShapeFunction, TimedChunks, Toxic
@@ -48,6 +52,7 @@ class Pipeline:
         "_paused",
         "_stages",
         "budget",
+        "calls",
         "close_mode",
         "command_timer",
         "eof_sent",
@@ -59,6 +64,7 @@ class Pipeline:
 
     def __init__(self, budget: BufferBudget) -> None:
         self.budget = budget
+        self.calls = CallTracker()
         self._paused = [False, False]
         self._eof_entered = [False, False]  # Whether the EOF has been fed into the first stage.
         # The close mode that was passed to `cut`, if any.
@@ -109,7 +115,7 @@ class Pipeline:
         """Return the exchange of the oldest queued data in this direction, or None if nothing is queued."""
         for stage in reversed(self._stages[direction]):
             if stage.queue.chunks:
-                _, _, exchange = stage.queue.chunks[0]
+                _, _, exchange, _ = stage.queue.chunks[0]
                 return exchange
         return None
 
@@ -132,8 +138,8 @@ class Pipeline:
                         (earlier for earlier in reversed(old_stages[:old_index]) if earlier in stages), None
                     )
                     index = 0 if preceding_stage is None else stages.index(preceding_stage) + 1
-                    for _, data, exchange in stage.queue.flush():
-                        self._feed_stages(index, direction, exchange, now, data, now, out)
+                    for _, data, exchange, call in stage.queue.flush():
+                        self._feed_stages(index, direction, exchange, call, now, data, now, out)
 
     def emit(self, direction: int, exchange: Exchange | None, data: bytes, now: float, out: list[Command]) -> None:
         """Feed data into the pipeline, which sends it now or later. If the direction has ended, discard the data."""
@@ -143,10 +149,26 @@ class Pipeline:
             for at, chunk in self.preshaped_chunks:
                 self._send_or_queue(direction, exchange, at, chunk, now, out)
             self.preshaped_chunks = []
+        elif self.calls.is_active:
+            self._emit_for_call(direction, exchange, data, now, out)
         elif self._stages[direction]:
-            self._feed_stages(0, direction, exchange, now, data, now, out)
+            self._feed_stages(0, direction, exchange, None, now, data, now, out)
         else:
             self._send(direction, data, now, out)
+
+    def _emit_for_call(
+        self, direction: int, exchange: Exchange | None, data: bytes, now: float, out: list[Command]
+    ) -> None:
+        """Feed data into the stages, labeled with its call."""
+        if exchange is None:
+            call = self.calls.current[direction]
+        elif direction == DOWNSTREAM and not (exchange.request_complete or exchange.status):
+            call = None  # `100 Continue` is not the reply. The client needs it in order to finish its request.
+        else:
+            call = exchange.call
+        if call is not None and direction == DOWNSTREAM:
+            call.undelivered_bytes += len(data)
+        self._feed_stages(0, direction, exchange, call, now, data, now, out)
 
     def _send_or_queue(
         self, direction: int, exchange: Exchange | None, at: float, chunk: bytes, now: float, out: list[Command]
@@ -190,6 +212,7 @@ class Pipeline:
         index: int,
         direction: int,
         exchange: Exchange | None,
+        call: ActiveCall | None,
         at: float,
         data: bytes,
         now: float,
@@ -209,18 +232,25 @@ class Pipeline:
                 return
             index += 1
             queue = stage.queue
-            chunks = stage.toxic.shape(direction, exchange, at, data)
+            if call is None:
+                chunks = stage.toxic.shape(direction, exchange, at, data)
+            else:
+                chunks = stage.toxic.shape_call(direction, call, exchange, at, data)
+                if chunks != [(at, data)]:
+                    self.calls.mark_affected(call, stage.toxic)
             # Each chunk is a tuple that starts with its due time.
             if len(chunks) == 1 and chunks[0][0] <= now and not queue.chunks:
                 at, data = chunks[0]
                 continue
             for chunk_at, chunk in chunks:
                 if chunk_at <= now and not queue.chunks:
-                    self._feed_stages(index, direction, exchange, chunk_at, chunk, now, out)
+                    self._feed_stages(index, direction, exchange, call, chunk_at, chunk, now, out)
                 else:
-                    queue.push(chunk_at, chunk, exchange)
+                    queue.push(chunk_at, chunk, exchange, call)
             return
         if not self.eof_sent[direction]:
+            if call is not None and direction == DOWNSTREAM:
+                call.undelivered_bytes -= len(data)
             self._send(direction, data, now, out)
 
     def _feed_eof(self, index: int, direction: int, at: float, now: float, out: list[Command]) -> None:
@@ -269,8 +299,8 @@ class Pipeline:
         for index, stage in enumerate(self._stages[direction]):
             queue = stage.queue
             if queue.chunks and queue.chunks[0][0] <= now:
-                for at, data, exchange in queue.pop_due(now):
-                    self._feed_stages(index + 1, direction, exchange, at, data, now, out)
+                for at, data, exchange, call in queue.pop_due(now):
+                    self._feed_stages(index + 1, direction, exchange, call, at, data, now, out)
             if queue.queued_bytes:
                 should_pause = should_pause or queue.is_full(stage.buffer_limit)
                 may_resume = may_resume and queue.queued_bytes <= stage.buffer_limit // 2

@@ -11,7 +11,7 @@ these numbers and the fault's seed. The same seed therefore selects the same con
 An *exchange* is an HTTP request with its response. UPSTREAM is the direction from the client to the service, and
 DOWNSTREAM the opposite. A toxic *shapes* a direction by deciding when its bytes are sent; each shaping toxic is one
 *stage* of the connection's pipeline. A fault's `sample` selects a share of the clients, and the other clients form the
-*control group*.
+*control group*. A *call* is a request with its reply in any protocol; see `raftchaos.proxy.calls`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar, Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
 
 from msgspec import convert
 
@@ -29,7 +29,10 @@ from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER
+from raftchaos.model.scan.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
+from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, MissCause
+from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.hash_random import draw
@@ -39,12 +42,16 @@ from raftchaos.proxy.protocols.http1.rewrite import Edit
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice
 
+if TYPE_CHECKING:
+    from raftchaos.proxy.calls.tracker import CallTracker
+
 DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
 """The directions that each value of the parameter `direction` stands for."""
 
 FAULTS: Final[dict[str, type[TrafficFault]]] = {}
 """All proxy fault classes, by their `type` attribute."""
 
+_MISS_BY_OPAQUE_PROTOCOL: Final = {CallProtocol.TLS: MissCause.TLS, CallProtocol.TCP: MissCause.UNKNOWN_BYTES}
 
 DirectedChunks = list[tuple[int, bytes]]
 """Pieces of data, each with the direction in which to send it."""
@@ -67,6 +74,13 @@ class ClientInfo(NamedTuple):
     """The server name that the client sent in its TLS handshake (SNI)."""
     sampled: dict[TrafficFault, bool] | None = None
     """An output parameter: each fault with a `sample` records here whether this connection is in its sample."""
+    calls: CallTracker | None = None
+    """The calls of the connection, or None if it has not been accepted yet."""
+
+    @property
+    def current_call(self) -> ActiveCall | None:
+        """The call whose request is being read, or None if calls are not tracked."""
+        return None if self.calls is None else self.calls.current[UPSTREAM]
 
 
 class FaultResponse(NamedTuple):
@@ -84,12 +98,14 @@ class EffectCounters:
     other counter is a miss, unless `raftchaos.model.state.coverage` declares it to be something else.
     """
 
-    __slots__ = ("_counts", "connections_seen", "delays", "on_call_affected")
+    __slots__ = ("_counts", "connections_seen", "counts_calls", "delays", "on_call_affected")
 
     def __init__(self) -> None:
         self._counts: defaultdict[str, float] = defaultdict(int, touched=0)
         self.connections_seen = 0
         """The number of connections seen. If all counters are 0, `report` adds it to show that there was traffic."""
+        self.counts_calls = False
+        """Whether `touched` is the counter `calls`, because a fault that acts on bytes is limited to single calls."""
         self.delays = LogHistogram()
         """The injected delays in milliseconds. When the fault is injected, a shared histogram replaces this one."""
         self.on_call_affected: Callable[[], None] = lambda: None
@@ -120,6 +136,8 @@ class EffectCounters:
     def report(self) -> dict[str, int]:
         """Return all counters, rounded to integers."""
         counts = {str(name): round(amount) for name, amount in self._counts.items()}
+        if self.counts_calls:
+            counts["touched"] = counts.get("calls", 0)
         if self.connections_seen and not any(counts.values()):
             return {**counts, "connections": self.connections_seen}
         return counts
@@ -136,8 +154,8 @@ class Toxic:
 
     acts_on_frames: ClassVar[bool] = False
     """Whether the toxic acts on WebSocket messages, through `on_frame`."""
-    acts_on_calls: ClassVar[bool] = False
-    """Whether the toxic acts on HTTP/2 calls, through `on_call`."""
+    acts_on_streams: ClassVar[bool] = False
+    """Whether the toxic acts on HTTP/2 streams, through `on_stream`."""
     protocol: str = ""
     """The name of a protocol, such as "redis". If set, `refuse` is called for each request in that protocol."""
     may_close: ClassVar[bool] = False
@@ -168,7 +186,7 @@ class Toxic:
             self.acts_on_requests
             or self.acts_on_responses
             or self.acts_on_frames
-            or self.acts_on_calls
+            or self.acts_on_streams
             or self.protocol
         )
 
@@ -196,13 +214,22 @@ class Toxic:
         """
         return [(direction, piece.data)]
 
-    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
-        """Return the action to apply to an HTTP/2 call, or None. Called once for each call.
+    def on_stream(self, stream: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+        """Return the action to apply to an HTTP/2 stream, or None. Called once for each stream.
 
-        If `can_intercept` is true, the call has not been forwarded yet, so the toxic may answer it or replace
-        `call.head`.
+        If `can_intercept` is true, the stream has not been forwarded yet, so the toxic may answer it or replace
+        `stream.head`.
         """
         return None
+
+    def on_call_selected(self, call: ActiveCall, now: float) -> None:
+        """Handle the start of a call that the fault's parameter `call` selects, before any of it is forwarded."""
+
+    def on_reply_complete(self, call: ActiveCall, now: float) -> None:
+        """Handle the end of the reply to a call in whose `toxics` this toxic is, which may precede its last `shape`."""
+
+    def on_call_end(self, call: ActiveCall) -> None:
+        """Handle the end of a call in whose `toxics` this toxic is: its reply was delivered, or never will be."""
 
     def refuse(self, request: Any) -> bytes | None:
         """Return an error reply to send in place of the service, or None to forward the request."""
@@ -244,6 +271,12 @@ class Toxic:
         """
         return [(at, data)]
 
+    def shape_call(
+        self, direction: int, call: ActiveCall, exchange: Exchange | None, at: float, data: bytes
+    ) -> TimedChunks:
+        """Like `shape`, for data that is known to belong to a call."""
+        return self.shape(direction, exchange, at, data)
+
     def buffer_limit(self, direction: int) -> int:
         """Return how many bytes the toxic may hold in this direction before reading pauses."""
         return limits.MAX_DELAYED_BYTES
@@ -279,6 +312,8 @@ class TrafficFault(ABC):
     """The effect counter that holds the number of events of `event_type`."""
     exempt_probes: Sequence[KubeletProbe] = ()
     """The Kubernetes health probes that the fault must not affect."""
+    trial_id = ""
+    """The ID under which the trace of a scan lists this fault, or "" if the fault is not part of a scan."""
 
     def __init_subclass__(cls) -> None:
         if "type" in vars(cls):
@@ -308,6 +343,12 @@ class TrafficFault(ABC):
         """
         self.match = Matcher(parameters.match)
         self.sample = None if parameters.sample is None else ClientSampler(parameters.sample, seed)
+        selector = None if parameters.call is None else CallSelector(parameters.call)
+        self._connect_selector = selector if parameters.selects_connection_attempts else None
+        self.call_selector = None if parameters.selects_connection_attempts else selector
+        """The selector of the calls to which the fault is limited, or None if it is not limited to single calls."""
+        self.affected_call_count = 0
+        """The number of calls that the fault has affected while calls were being tracked."""
 
     def bind_to_proxy(self, proxy: ProxySpec) -> None:  # noqa: B027 - most faults do not need it
         """Prepare the fault for the proxy into which it is about to be injected.
@@ -337,6 +378,9 @@ class TrafficFault(ABC):
         if not self.match.matches_connection(client.address, client.host):
             self.count_unmatched()
             return None
+        if self._connect_selector is not None and not (client.is_new and self._connect_selector.selects(CONNECT_CALL)):
+            self.count_unmatched()
+            return None
         if self.probability == 0:
             self.count_unaffected()
             return None
@@ -351,23 +395,31 @@ class TrafficFault(ABC):
 
         A connection that one of the two rejects increments the effect counter `control` or `passed`, respectively.
         """
-        if self.sample is not None:
-            is_in_sample = self.sample.contains(client.address, connection_number)
-            if client.sampled is not None:
-                client.sampled[self] = is_in_sample
-            if not is_in_sample:
-                self.effect.add("control")
-                return False
-        return self.is_selected_by_probability(connection_number) or self.count_unaffected()
+        return self.samples_connection(connection_number, client) and (
+            self.is_selected_by_probability(connection_number) or self.count_unaffected()
+        )
+
+    def samples_connection(self, connection_number: int, client: ClientInfo) -> bool:
+        """Return whether the connection is in the sample. If not, count it in the control group."""
+        if self.sample is None:
+            return True
+        is_in_sample = self.sample.contains(client.address, connection_number)
+        if client.sampled is not None:
+            client.sampled[self] = is_in_sample
+        if not is_in_sample:
+            self.effect.add("control")
+        return is_in_sample
 
     def selects_request(
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
-        """Return whether `match`, `sample` and `probability` all select a request.
+        """Return whether `call`, `match`, `sample` and `probability` all select a request.
 
-        A request that one of the three rejects increments the effect counter `unmatched`, `control` or `passed`,
+        A request that one of the last three rejects increments the effect counter `unmatched`, `control` or `passed`,
         respectively.
         """
+        if self.skips_call(exchange.call):
+            return False
         if not self.match.matches_request(exchange.head):
             return self.count_unmatched()
         return self.samples_request(connection_number, client, exchange) and (
@@ -407,3 +459,54 @@ class TrafficFault(ABC):
         if self.probability == 1:
             return True
         return self.probability > 0 and draw(self.seed, *decision_id) < self.probability
+
+    # ---- Calls
+
+    @property
+    def needs_calls(self) -> bool:
+        """Whether the connections to which this fault is attached must report their calls."""
+        return self.call_selector is not None
+
+    @property
+    def selects_calls_by_name(self) -> bool:
+        """Whether the parameter `call` names the calls to affect."""
+        return self.call_selector is not None and self.call_selector.has_names
+
+    def can_affect(self, call: CallDescription) -> bool:
+        """Return whether the fault could act on such a call. Other calls do not count toward `call.number`."""
+        return True
+
+    def selects_call(self, call: ActiveCall) -> bool:
+        """Return whether the parameter `call` selects a call that is starting. If not, count the call as unmatched."""
+        description = call.description
+        selector = self.call_selector
+        if selector is None or description.kind is CallKind.CONNECT:
+            return False
+        is_candidate = self.can_affect(description) and (
+            description.head is None or self.match.matches_request(description.head)
+        )
+        if is_candidate and selector.selects(description.name, call.previous_name):
+            return True
+        # The named call may be among those that cannot be read. Faults that act on messages count such traffic anyway.
+        miss_cause = _MISS_BY_OPAQUE_PROTOCOL.get(description.protocol) if self.effect.counts_calls else None
+        is_aimed_at_opaque_calls = selector.matches_name(OPAQUE_CALL) or selector.matches_name(TLS_HANDSHAKE_CALL)
+        self.effect.add(UNMATCHED_COUNTER if miss_cause is None or is_aimed_at_opaque_calls else miss_cause)
+        return False
+
+    def skips_call(self, call: ActiveCall | None) -> bool:
+        """Return whether the parameter `call` keeps the fault from acting on a call, or on data without a call."""
+        return self.call_selector is not None and (call is None or self not in call.selected_by)
+
+    def count_affected_call(self) -> None:
+        """Count a call on which the fault has acted for the first time."""
+        self.affected_call_count += 1
+        if self.effect.counts_calls:
+            self.effect.add_affected("calls")
+
+    def on_call_changed(self, call: ActiveCall) -> None:  # noqa: B027 - only the recorder needs it
+        """Handle a call that has started, was affected by a fault, or has ended."""
+
+    def on_call_untracked(self) -> None:
+        """Handle a call that cannot be selected or recorded, because its connection has too many open calls."""
+        if self.call_selector is not None:
+            self.effect.add(MissCause.OTHER)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.kubelet_detector import SILENCE_TIMEOUT_SECONDS, KubeletDetector
@@ -24,6 +25,7 @@ class ToxicChain:
     """The toxics of one connection, in the order of their faults."""
 
     __slots__ = (
+        "_calls",
         "_client_address",
         "_in_sample",
         "_toxic_by_fault",
@@ -39,7 +41,8 @@ class ToxicChain:
         "toxics",
     )
 
-    def __init__(self, tracker: Http1Tracker) -> None:
+    def __init__(self, tracker: Http1Tracker, calls: CallTracker) -> None:
+        self._calls = calls
         self._tracker = tracker
         self._client_address = ""
         self._toxic_by_fault: dict[TrafficFault, Toxic | None] = {}
@@ -113,6 +116,7 @@ class ToxicChain:
                 toxic.on_close()
                 yield toxic
         self.toxics = toxics = [toxic for toxic in self._toxic_by_fault.values() if toxic is not None]
+        self._calls.set_faults({toxic: fault for fault, toxic in self._toxic_by_fault.items() if toxic is not None})
         self.closing_toxics = [toxic for toxic in toxics if toxic.may_close]
         self.acts_on_bytes_only = bool(toxics) and all(toxic.acts_on_bytes_only for toxic in toxics)
         in_sample_flags = [
@@ -125,6 +129,9 @@ class ToxicChain:
         """Detach all toxics because the connection has closed."""
         for toxic in self.toxics:
             toxic.on_close()
+        if self._calls.is_active:
+            self._calls.on_connection_lost()
+        self._calls.set_faults({})
         self._toxic_by_fault = {}
         self.toxics = []
         self.closing_toxics = []
@@ -142,7 +149,8 @@ class ToxicChain:
 
     def _new_toxic(self, fault: TrafficFault, now: float) -> Toxic | None:
         tracker = self._tracker
-        toxic = fault.attach(ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample), now)
+        client = ClientInfo(self._client_address, self.is_new, tracker.host or "", self._in_sample, self._calls)
+        toxic = fault.attach(client, now)
         if toxic is not None:
             # `non_http_counter` is set if the connection does not carry HTTP/1.1. It names the counter for the actual
             # protocol. `unparsed_counter` is set if the cause was an ambiguous HTTP message, which is counted

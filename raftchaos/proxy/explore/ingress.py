@@ -342,7 +342,7 @@ class _EntryToxic(Toxic):
     __slots__ = ("_entry",)
 
     acts_on_requests: ClassVar[bool] = True
-    acts_on_calls: ClassVar[bool] = True
+    acts_on_streams: ClassVar[bool] = True
 
     def __init__(self, entry: SearchEntry) -> None:
         super().__init__()
@@ -352,7 +352,7 @@ class _EntryToxic(Toxic):
         self._entry.admit(exchange, now)
         return None
 
-    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+    def on_stream(self, stream: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         if can_intercept:
-            self._entry.admit(call, call.started_at)
+            self._entry.admit(stream, stream.started_at)
         return None

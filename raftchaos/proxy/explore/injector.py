@@ -140,7 +140,7 @@ class _TrialInjectorToxic(Toxic):
     )
 
     acts_on_requests: ClassVar[bool] = True
-    acts_on_calls: ClassVar[bool] = True
+    acts_on_streams: ClassVar[bool] = True
 
     def __init__(self, injector: TrialInjector, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
@@ -170,16 +170,16 @@ class _TrialInjectorToxic(Toxic):
             self._sync_with_closing_toxic()
         return toxic.on_request(exchange, now)
 
-    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+    def on_stream(self, stream: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         if not can_intercept:
             return None
-        if not call.is_grpc:
+        if not stream.is_grpc:
             self._injector.other_protocols += 1
             return None
         self._injector.grpc_calls += 1
-        faults = self._injector.faults_for(call)
-        toxic = None if faults is None or faults.grpc is None else self._toxic_for(faults.grpc, call.started_at)
-        return None if toxic is None else toxic.on_call(call, can_intercept=True)
+        faults = self._injector.faults_for(stream)
+        toxic = None if faults is None or faults.grpc is None else self._toxic_for(faults.grpc, stream.started_at)
+        return None if toxic is None else toxic.on_stream(stream, can_intercept=True)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         toxic = exchange.trial_toxic
@@ -223,11 +223,13 @@ class _TrialInjectorToxic(Toxic):
         Otherwise, the client would send its next request before it sees the end of the connection. That request would
         fail even though the upstream is available.
         """
-        _, _, exchange = queue.chunks[-1]
+        _, _, exchange, _ = queue.chunks[-1]
         if direction == UPSTREAM or exchange is None or exchange.trial_toxic is None:
             return
         index, data = next(
-            (index, data) for index, (_, data, chunk_exchange) in enumerate(queue.chunks) if chunk_exchange is exchange
+            (index, data)
+            for index, (_, data, chunk_exchange, _) in enumerate(queue.chunks)
+            if chunk_exchange is exchange
         )
         # This is None if the whole response arrived in one piece, because its head is then not parsed.
         response = exchange.response

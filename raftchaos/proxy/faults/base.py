@@ -4,7 +4,7 @@ Each fault is a `TrafficFault`. It selects traffic, and creates a `Toxic` to hol
 Connections are numbered from the moment of injection. Random decisions are hashes of the seed and the connection
 number, so they are reproducible.
 
-- A `ConnectionFault` affects whole connections, regardless of their protocol.
+- A `ConnectionFault` affects whole connections, regardless of their protocol, or with `call` the bytes of single calls.
 - An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
 - A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
 - A `StatementFault` is a `RefusingFault` for SQL. It classifies statements with regular expressions.
@@ -18,13 +18,17 @@ from __future__ import annotations
 import re
 import sys
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
+from raftchaos import limits
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
+from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
+from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
@@ -75,8 +79,9 @@ _CONTROL_STATEMENT: Final = re.compile(
 """A statement that controls the session or a transaction.
 
 Connection pools send these to clean up connections, so they are never refused. The exception is COMMIT, which is
-refused if a pattern in `match.query` starts with "commit".
+refused if a pattern in `match.query` starts with "commit". The parameter `call` can name any of them.
 """
+_DATA_CALL_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.BLOCKING, CallKind.UNKNOWN)
 
 
 ConnectionFaultT = TypeVar("ConnectionFaultT", bound=TrafficFault)
@@ -95,10 +100,50 @@ class ConnectionToxic(Toxic, Generic[ConnectionFaultT]):
         """The connection number, counted from 0 since the fault was injected."""
 
 
+def limit_to_calls(
+    fault: TrafficFault,
+    connection_number: int,
+    client: ClientInfo,
+    create_toxic: Callable[[int, float], Toxic | None],
+    buffer_limit: int,
+) -> Toxic | None:
+    """Return the toxic for a connection if a fault that acts on bytes has the parameter `call`.
+
+    Args:
+        create_toxic: Takes the number of a selected call and its start time, and returns the toxic for that call.
+        buffer_limit: The number of bytes that may be held in each direction before reading pauses.
+    """
+
+    def affect_call(now: float) -> Toxic | None:
+        assert fault.call_selector is not None
+        call_number = fault.call_selector.matched_count
+        if fault.is_selected_by_probability("call", call_number):
+            return create_toxic(call_number, now)
+        fault.count_unaffected()
+        return None
+
+    return CallToxic(affect_call, buffer_limit) if fault.samples_connection(connection_number, client) else None
+
+
 class ConnectionFault(TrafficFault):
-    """A fault that decides once for each connection. `probability` is the share of connections that it affects."""
+    """A fault that decides once for each connection. `probability` is the share of connections that it affects.
+
+    With the parameter `call`, the fault treats each selected call as if it were a connection.
+    """
+
+    def __init__(self, parameters: ProxyParameters, seed: int) -> None:
+        super().__init__(parameters, seed)
+        self.effect.counts_calls = self.call_selector is not None
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        if self.call_selector is not None:
+            return limit_to_calls(
+                self,
+                connection_number,
+                client,
+                lambda call_number, started_at: self.affect_call(call_number, client, started_at),
+                limits.MAX_SHAPED_BYTES,
+            )
         if not self.selects_connection(connection_number, client):
             return None
         return self.affect_connection(connection_number, client, now)
@@ -107,6 +152,10 @@ class ConnectionFault(TrafficFault):
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> ConnectionToxic[Any] | None:
         """Return the toxic for a selected connection, or None if the connection needs none."""
 
+    def affect_call(self, call_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        """Return the toxic for a selected call, which sees only the bytes of that call."""
+        return self.affect_connection(call_number, client, now)
+
 
 class HttpFault(TrafficFault):
     """A fault that decides for each request. `probability` is the share of requests that it affects."""
@@ -114,6 +163,9 @@ class HttpFault(TrafficFault):
     def __init__(self, parameters: ProxyParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self.sends_name_header = getattr(parameters, "name_fault", False)
+
+    def can_affect(self, call: CallDescription) -> bool:
+        return call.protocol is CallProtocol.HTTP
 
     def add_name_header(self, head: MutableHead) -> None:
         """If the parameter `nameFault` is set, add a response header that identifies this fault."""
@@ -199,8 +251,9 @@ class EditSpec(NamedTuple):
 class SpecifiedEdit(Edit):
     """Applies an `EditSpec` to one message, and counts the message as affected if it actually changes."""
 
-    def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int = DOWNSTREAM) -> None:
+    def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int, call: ActiveCall | None) -> None:
         super().__init__()
+        self._call = call
         self.reads_body = (spec.body, spec.keep_bytes, spec.corrupt_rate) != (None, None, None)
         self._toxic = toxic
         self._spec = spec
@@ -274,6 +327,8 @@ class SpecifiedEdit(Edit):
         if is_different and not self._has_changed:
             self._has_changed = True
             self._toxic.fault.effect.add_affected(self._counter)
+            if (calls := self._toxic.client.calls) is not None:
+                calls.mark_affected(self._call, self._toxic)
 
 
 class HttpEditFault(HttpFault):
@@ -299,7 +354,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
         fault = self.fault
         response = exchange.response
-        if direction != fault.direction:
+        if direction != fault.direction or fault.skips_call(exchange.call):
             return None
         if response is not None and not (fault.match.matches_response(response.status) and fault.applies_to(response)):
             fault.count_unmatched()
@@ -313,7 +368,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
             gains_body = spec.status is not None and exchange.head.method != "HEAD"
             new_body = (spec.body or b"") if gains_body else None
             spec = spec._replace(body=new_body, keep_bytes=None, corrupt_rate=None)
-        return SpecifiedEdit(self, spec, direction)
+        return SpecifiedEdit(self, spec, direction, exchange.call)
 
 
 class ResponseEditToxic(HttpEditToxic):
@@ -344,10 +399,11 @@ def count_non_http_traffic(fault: TrafficFault, protocol: str, kind: str, count:
 class RefusingToxic(Toxic):
     """Refuses the selected requests of one connection."""
 
-    __slots__ = ("_connection_number", "_fault", "_request_number", "protocol")
+    __slots__ = ("_client", "_connection_number", "_fault", "_request_number", "protocol")
 
-    def __init__(self, fault: RefusingFault, connection_number: int) -> None:
+    def __init__(self, fault: RefusingFault, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
+        self._client = client
         self._fault = fault
         self._connection_number = connection_number
         self._request_number = -1
@@ -358,7 +414,7 @@ class RefusingToxic(Toxic):
 
     def refuse(self, request: Any) -> bytes | None:
         fault = self._fault
-        if (reply := fault.error_reply(request)) is None:
+        if fault.skips_call(self._client.current_call) or (reply := fault.error_reply(request)) is None:
             return None
         self._request_number += 1
         if not fault.is_selected_by_probability(self._connection_number, self._request_number):
@@ -368,8 +424,9 @@ class RefusingToxic(Toxic):
         return reply
 
     def override_state_query(self, request: Any) -> Any:
-        # No real server state makes only a random share of the requests fail. In that case, report the real state.
-        return self._fault.override_state_query(request) if self._fault.probability == 1 else None
+        # No real server state makes only some of the requests fail. In that case, report the real state.
+        fault = self._fault
+        return fault.override_state_query(request) if fault.probability == 1 and fault.call_selector is None else None
 
 
 class RefusingFault(TrafficFault):
@@ -377,6 +434,16 @@ class RefusingFault(TrafficFault):
 
     protocol: ClassVar[str]
     """The name by which the engine identifies the protocol, such as "redis"."""
+    refuses_logins = False
+    """Whether the imitated server refuses new sessions rather than requests."""
+
+    def can_affect(self, call: CallDescription) -> bool:
+        """Return whether the call can be refused. Calls that manage a session or transaction have to be named."""
+        if call.protocol != self.protocol:
+            return False
+        if self.refuses_logins:
+            return call.kind is CallKind.HANDSHAKE
+        return self.selects_calls_by_name or call.kind in _DATA_CALL_KINDS
 
     @abstractmethod
     def error_reply(self, request: Any) -> bytes | None:
@@ -397,11 +464,14 @@ class RefusingFault(TrafficFault):
         if self.sample is not None and not self.sample.contains(client.address, connection_number):
             self.effect.add("control")  # Clients outside the sample form the control group.
             return None
-        return RefusingToxic(self, connection_number)
+        return RefusingToxic(self, connection_number, client)
 
 
 class StatementFault(RefusingFault):
-    """A fault that refuses the SQL statements that match `match.query`, or by default all statements that write."""
+    """A fault that refuses the SQL statements that match `match.query`, or by default all statements that write.
+
+    A statement that the parameter `call` selects is refused even if it does not write.
+    """
 
     def __init__(self, parameters: StatementFaultParameters, seed: int) -> None:
         super().__init__(parameters, seed)
@@ -422,14 +492,17 @@ class StatementFault(RefusingFault):
         statements = [piece.strip() for piece in _STRING_LITERAL.sub("''", text).split(";", _MAX_STATEMENT_SPLITS)]
         if self._refuses_commits and statements[0] == "commit":
             return "COMMIT"
-        statements = [piece for piece in statements if piece and not _CONTROL_STATEMENT.match(piece)]
+        is_selected_call = self.call_selector is not None
+        statements = [
+            piece for piece in statements if piece and (is_selected_call or not _CONTROL_STATEMENT.match(piece))
+        ]
         if not statements:
             return None
         write_match = next(filter(None, map(_WRITE_STATEMENT.match, statements)), None)
         if self._query_globs:
             is_selected = any(glob.matches(text) for glob in self._query_globs)
         else:
-            is_selected = write_match is not None or include_reads
+            is_selected = write_match is not None or include_reads or is_selected_call
         if not is_selected:
             self.count_unmatched()
             return None

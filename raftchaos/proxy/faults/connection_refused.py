@@ -65,7 +65,11 @@ class ConnectionRefused(ConnectionFault):
 
     def __init__(self, parameters: ConnectionRefusedParameters, seed: int) -> None:
         super().__init__(parameters, seed)
-        self.refuses_all = self.probability == 1 and self.sample is None and parameters.match is None
+        self.refuses_all = self.probability == 1 and (self.sample, parameters.match, parameters.call) == (
+            None,
+            None,
+            None,
+        )
         """Whether the fault applies to all connections. If so, the listener refuses them and no toxic is needed."""
         self.may_close_port = parameters.close_immediately
         """Whether the listener is now allowed to close the port, provided that `refuses_all` is true.

@@ -11,6 +11,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 from raftchaos.model.faults.proxy.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
+from raftchaos.model.scan.calls import CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic
 from raftchaos.proxy.faults.base import HttpFault
@@ -61,7 +63,7 @@ class GrpcToxic(Toxic):
 
     __slots__ = ("_call_number", "_client", "_connection_number", "fault")
 
-    acts_on_calls: ClassVar[bool] = True
+    acts_on_streams: ClassVar[bool] = True
 
     def __init__(self, fault: Grpc, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
@@ -74,15 +76,17 @@ class GrpcToxic(Toxic):
         if kind != "skipped_http2":  # Other HTTP faults skip HTTP/2, but this fault acts on it.
             self.fault.effect.add(kind, count)
 
-    def on_call(self, call: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
+    def on_stream(self, stream: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         fault = self.fault
-        if not call.is_grpc:
+        if fault.skips_call(stream.call):
+            return None
+        if not stream.is_grpc:
             fault.count_unmatched()
             return None
         if fault.action == "status" and not can_intercept:
             return None  # The service has already received the call, so it is too late to reply in its place.
         self._call_number += 1
-        if not fault.selects_request(self._connection_number, self._call_number, self._client, call):
+        if not fault.selects_request(self._connection_number, self._call_number, self._client, stream):
             return None
         return GrpcAction(self, (self._connection_number, self._call_number))
 
@@ -109,6 +113,9 @@ class Grpc(HttpFault):
         status = parameters.status or default_status
         self.trailers = None if status is None else self._status_trailers(status, parameters.message)
         """The trailers with which to end a call, or None to reset the call's stream instead."""
+
+    def can_affect(self, call: CallDescription) -> bool:
+        return call.protocol is CallProtocol.GRPC
 
     def _status_trailers(self, status: str | int, message: str) -> HeaderList:
         return [

@@ -110,7 +110,11 @@ class HttpError(HttpFault):
         self, connection_number: int, request_number: int, client: ClientInfo, exchange: Exchange | Http2Stream
     ) -> bool:
         """Return whether the request continues the current burst of errors or starts a new one."""
-        if self._errors_left_in_burst and self.match.matches_request(exchange.head):
+        if (
+            self._errors_left_in_burst
+            and not self.skips_call(exchange.call)
+            and self.match.matches_request(exchange.head)
+        ):
             if not self.samples_request(connection_number, client, exchange):
                 return False
             self._errors_left_in_burst -= 1

@@ -14,6 +14,8 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
+from raftchaos.model.scan.calls import CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault
 from raftchaos.proxy.faults.base import count_non_http_traffic
@@ -83,10 +85,11 @@ _APIS_BY_NAME: Final = {api.name.lower(): api for api in kafka.APIS.values()}
 class KafkaErrorToxic(KafkaToxic):
     """Rewrites the requests and responses of one Kafka connection."""
 
-    __slots__ = ("_connection_number", "_fault", "_muted_until", "_request_number")
+    __slots__ = ("_client", "_connection_number", "_fault", "_muted_until", "_request_number")
 
-    def __init__(self, fault: KafkaError, connection_number: int) -> None:
+    def __init__(self, fault: KafkaError, connection_number: int, client: ClientInfo) -> None:
         super().__init__()
+        self._client = client
         self._fault = fault
         self._connection_number = connection_number
         self._request_number = -1
@@ -126,6 +129,8 @@ class KafkaErrorToxic(KafkaToxic):
         fault = self._fault
         api = request.api
         assert api is not None
+        if fault.skips_call(self._client.current_call):
+            return None
         if api is kafka.METADATA:
             return RequestChange(
                 frame, rewrite_response=lambda response, now: self._rewrite_metadata(request, response)
@@ -302,9 +307,12 @@ class KafkaError(TrafficFault):
             for globs, value in ((self.topic_globs, name), (self._group_globs, group))
         )
 
+    def can_affect(self, call: CallDescription) -> bool:
+        return call.protocol is CallProtocol.KAFKA and any(kafka.api_name(key) == call.name for key in self.api_keys)
+
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self.sample is not None and not self.sample.contains(client.address, connection_number):
             # The parameter `sample` limits the fault to some clients. The others are counted as the control group.
             self.effect.add("control")
             return None
-        return KafkaErrorToxic(self, connection_number)
+        return KafkaErrorToxic(self, connection_number, client)

@@ -2,7 +2,7 @@
 
 The parameter `match` selects traffic by its properties, and `sample` selects a share of the clients. If either refers
 to properties of HTTP requests, only the selected requests and responses are delayed. Otherwise, all data of the
-selected connections is delayed.
+selected connections is delayed. With `call`, each selected call is delayed once, however its data is split.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
 a request with its response. The fault's *effect* is a set of named counters that report what it has done.
@@ -16,10 +16,11 @@ from typing import ClassVar
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.faults.proxy.latency import LatencyParameters
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import HttpFault, HttpToxic
+from raftchaos.proxy.faults.base import HttpFault, HttpToxic, limit_to_calls
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
@@ -183,6 +184,28 @@ class RequestLatencyToxic(LatencyToxic):
         return super().shape(direction, exchange, at, data)
 
 
+class CallLatencyToxic(Toxic):
+    """Delays all data of one call by the same amount."""
+
+    __slots__ = ("_call_number", "_delays", "_fault")
+
+    def __init__(self, fault: Latency, call_number: int) -> None:
+        super().__init__()
+        self._fault = fault
+        self._call_number = call_number
+        self._delays: dict[int, float] = {}  # The delay of each direction is drawn at its first data.
+
+    def shapes(self, direction: int) -> bool:
+        return direction in self._fault.directions
+
+    def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
+        if direction not in self._delays:
+            self._delays[direction] = self._fault.draw_delay("call", self._call_number, direction)
+            self._fault.effect.add_delay(self._delays[direction])
+        self._fault.effect.add("bytes", len(data))
+        return [(at + self._delays[direction], data)]
+
+
 class NameHeaderEdit(Edit):
     """Adds a response header that names the fault."""
 
@@ -213,7 +236,12 @@ class Latency(HttpFault):
         """The delay in seconds if it has no random part; otherwise 0."""
         self.directions = DIRECTIONS[parameters.direction]
         self.every_event = parameters.every_event
-        self._selects_requests = parameters.needs_http()
+        has_call_selector = self.call_selector is not None
+        self._selects_requests = parameters.needs_http() or (has_call_selector and self.every_event)
+        self.effect.counts_calls = has_call_selector and not self._selects_requests
+
+    def can_affect(self, call: CallDescription) -> bool:
+        return not self._selects_requests or super().can_affect(call)
 
     def draw_delay(self, *decision_id: int | str) -> float:
         """Return a random delay in seconds, which is never negative. The same `decision_id` gives the same delay."""
@@ -238,6 +266,14 @@ class Latency(HttpFault):
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self._selects_requests:
             return RequestLatencyToxic(self, connection_number, client)
+        if self.call_selector is not None:
+            return limit_to_calls(
+                self,
+                connection_number,
+                client,
+                lambda call_number, _: CallLatencyToxic(self, call_number),
+                limits.MAX_DELAYED_BYTES,
+            )
         if not self.selects_connection(connection_number, client):
             return None
         self.effect.add("connections")

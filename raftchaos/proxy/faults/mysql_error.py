@@ -34,12 +34,12 @@ class MySqlError(StatementFault):
     def __init__(self, parameters: MySqlErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._error_packet = error_packet(ERROR_NUMBERS[parameters.error], *_ERRORS[parameters.error])
-        self._refuses_logins = parameters.error == "too_many_connections"
+        self.refuses_logins = parameters.error == "too_many_connections"
         # If the fault is limited to certain queries, the server keeps reporting its real `read_only` setting.
         self._imitates_replica = parameters.error == "read_only" and not self.has_query_matcher
 
     def error_reply(self, request: str) -> bytes | None:
-        if self._refuses_logins:
+        if self.refuses_logins:
             return None if request else self._error_packet
         return self._error_packet if request and self.command_to_refuse(request) else None
 

@@ -45,6 +45,7 @@ class PostgreSqlError(StatementFault):
         super().__init__(parameters, seed)
         self._sqlstate = SQLSTATE_CODES[parameters.error]
         self._failure = _FAILURES[parameters.error]
+        self.refuses_logins = self._failure.scope == "logins"
         # If the fault is limited to certain queries, the server keeps reporting its real role.
         self._imitates_replica = parameters.error == "read_only_sql_transaction" and not self.has_query_matcher
 

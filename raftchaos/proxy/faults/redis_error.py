@@ -12,42 +12,28 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.model.faults.proxy.redis_error import RedisErrorParameters
 from raftchaos.proxy.faults.base import RefusingFault
+from raftchaos.proxy.protocols.redis.calls import WRITE_COMMANDS, command_set
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
 from raftchaos.safe_regex import Glob
 
-
-def _command_set(text: str) -> frozenset[str]:
-    return frozenset(text.split())
-
-
-_WRITE_COMMANDS: Final = _command_set(
-    "append bitfield bitop blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin copy decr decrby del expire"
-    " expireat flushall flushdb geoadd georadius georadiusbymember geosearchstore getdel getex getset hdel hincrby"
-    " hincrbyfloat hmset hset hsetnx incr incrby incrbyfloat linsert lmove lmpop lpop lpush lpushx lrem lset ltrim"
-    " migrate move mset msetnx persist pexpire pexpireat pfadd pfmerge psetex rename renamenx restore rpop rpoplpush"
-    " rpush rpushx sadd sdiffstore set setbit setex setnx setrange sinterstore smove sort spop srem sunionstore swapdb"
-    " unlink xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zadd zdiffstore zincrby zinterstore zmpop"
-    " zpopmax zpopmin zrangestore zrem zremrangebylex zremrangebyrank zremrangebyscore zunionstore"
-    " pfdebug restore-asking hexpire hexpireat hpexpire hpexpireat hpersist hgetdel hgetex hsetex"
-)
-_ALLOWED_WHEN_OUT_OF_MEMORY: Final = _command_set(
+_ALLOWED_WHEN_OUT_OF_MEMORY: Final = command_set(
     "blmpop blpop brpop bzmpop bzpopmax bzpopmin del expire expireat flushall flushdb getdel getex hdel lmpop lpop lrem"
     " ltrim migrate move persist pexpire pexpireat rename renamenx rpop smove spop srem swapdb unlink xack xautoclaim"
     " xclaim xdel xgroup xreadgroup xtrim zmpop zpopmax zpopmin zrem zremrangebylex zremrangebyrank"
     " zremrangebyscore hpersist hgetdel hgetex"
 )
 """The write commands that a server still executes when its memory is full."""
-_ALLOWED_WHILE_LOADING: Final = _command_set(
+_ALLOWED_WHILE_LOADING: Final = command_set(
     "auth client command config debug discard echo exec hello info lastsave multi psubscribe publish punsubscribe quit"
     " readonly readwrite replconf reset role select shutdown spublish ssubscribe subscribe sunsubscribe time"
     " unsubscribe unwatch watch acl latency monitor pubsub slowlog"
 )
 """The commands that a server answers while it loads its data."""
-_ALLOWED_ON_STALE_REPLICA: Final = _ALLOWED_WHILE_LOADING | _command_set("cluster failover replicaof slaveof")
+_ALLOWED_ON_STALE_REPLICA: Final = _ALLOWED_WHILE_LOADING | command_set("cluster failover replicaof slaveof")
 """The commands that a replica answers after it has lost its primary."""
-_ALLOWED_DURING_SCRIPT: Final = _command_set("auth discard hello multi quit replconf reset shutdown unwatch watch")
+_ALLOWED_DURING_SCRIPT: Final = command_set("auth discard hello multi quit replconf reset shutdown unwatch watch")
 """The commands that a server answers while a script is running."""
-_KEYLESS_COMMANDS: Final = _ALLOWED_ON_STALE_REPLICA | _command_set(
+_KEYLESS_COMMANDS: Final = _ALLOWED_ON_STALE_REPLICA | command_set(
     "asking bgrewriteaof bgsave dbsize flushall flushdb function keys lolwut module ping randomkey save scan script"
     " swapdb wait"
 )
@@ -71,7 +57,7 @@ class _ServerState(NamedTuple):
 
 _SERVER_STATES: Final = {
     "readonly": _ServerState(
-        "READONLY You can't write against a read only replica.", _WRITE_COMMANDS, info_replacements=_REPLICA_INFO
+        "READONLY You can't write against a read only replica.", WRITE_COMMANDS, info_replacements=_REPLICA_INFO
     ),
     "loading": _ServerState(
         "LOADING Redis is loading the dataset in memory",
@@ -79,7 +65,7 @@ _SERVER_STATES: Final = {
         info_replacements={b"loading:0": b"loading:1"},
     ),
     "oom": _ServerState(
-        "OOM command not allowed when used memory > 'maxmemory'.", _WRITE_COMMANDS - _ALLOWED_WHEN_OUT_OF_MEMORY
+        "OOM command not allowed when used memory > 'maxmemory'.", WRITE_COMMANDS - _ALLOWED_WHEN_OUT_OF_MEMORY
     ),
     "clusterdown": _ServerState(
         "CLUSTERDOWN The cluster is down",
@@ -94,7 +80,7 @@ _SERVER_STATES: Final = {
             b"master_link_status:up": b"master_link_status:down",
         },
     ),
-    "noreplicas": _ServerState("NOREPLICAS Not enough good replicas to write.", _WRITE_COMMANDS),
+    "noreplicas": _ServerState("NOREPLICAS Not enough good replicas to write.", WRITE_COMMANDS),
     "busy": _ServerState(
         "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
         allowed_commands=_ALLOWED_DURING_SCRIPT,
@@ -109,8 +95,8 @@ _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 class RedisError(RefusingFault):
     """Rejects the commands that a server in the chosen state would reject.
 
-    If the parameter `match` lists commands, the fault rejects those instead. If `match` lists keys, only commands on
-    those keys are rejected.
+    If the parameter `match` lists commands or `call` selects some, the fault rejects those instead. If `match` lists
+    keys, only commands on those keys are rejected.
     """
 
     type: ClassVar[str] = "redis_error"
@@ -130,10 +116,12 @@ class RedisError(RefusingFault):
         is_rejected = name in state.rejected_commands if state.rejected_commands else name not in state.allowed_commands
         if self._command_globs:
             is_rejected = any(glob.matches(name) for glob in self._command_globs)
+        elif self.call_selector is not None:  # Only the selected calls get here.
+            is_rejected = True
         # `request.argument` is the command's first argument, which is nearly always its key.
         if is_rejected and (not self._key_globs or any(glob.matches(request.argument) for glob in self._key_globs)):
             # A replica rejects writes as READONLY, even when its primary is down.
-            if state is _SERVER_STATES["masterdown"] and name in _WRITE_COMMANDS:
+            if state is _SERVER_STATES["masterdown"] and name in WRITE_COMMANDS:
                 return _READONLY_REPLY
             return self._error_reply
         self.count_unmatched()

@@ -1,7 +1,7 @@
 """The `reset_peer` fault, which resets connections (TCP RST) after a delay of `afterMs`.
 
 The delay starts when the connection opens or the fault is injected, whichever is later. With `since: firstByte`, the
-delay starts only when the next byte arrives.
+delay starts only when the next byte arrives. With `call`, that is always the first byte of the selected call.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes.
 """
@@ -89,3 +89,6 @@ class ResetPeer(ConnectionFault):
         toxic = ResetToxic(self, connection_number)
         toxic.start_timer(now)
         return toxic
+
+    def affect_call(self, call_number: int, client: ClientInfo, now: float) -> ResetToxic:
+        return FirstByteResetToxic(self, call_number)

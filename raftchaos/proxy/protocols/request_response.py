@@ -1,7 +1,8 @@
 """The base filter for request-response protocols: Redis, PostgreSQL, MySQL and Kafka.
 
 A fault can reject a request with an error in the server's own format. The filter tracks request boundaries from the
-first byte, even without a fault, so that a fault can start on a connection that has been open for hours.
+first byte, even without a fault, so that a fault can start on a connection that has been open for hours. While a fault
+needs them, it also reports its calls, as `raftchaos.proxy.calls.tracker` describes.
 
 A *toxic* is the state and behavior of one fault on one connection. A *fragment* is a sequence of consecutive bytes of
 one message. After a parse error, the connection becomes *opaque*: its bytes are relayed without parsing. UPSTREAM is
@@ -71,7 +72,9 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         "_consumed_bytes",
         "_discarding_request",
         "_flushed_bytes",
+        "_reports_calls",
         "_request_parser",
+        "calls",
         "close_mode",
         "command_timer",
         "is_unparsable",
@@ -88,6 +91,8 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     def __init__(self, pipeline: Pipeline, requests: RequestParser) -> None:
         self.pipeline = pipeline
+        self.calls = pipeline.calls
+        self._reports_calls = False
         self.command_timer = pipeline.command_timer = CommandTimer(self.call_unit)
         """Measures the time from each request to its response."""
         self._request_parser = requests
@@ -136,6 +141,14 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             ProtocolError: The data cannot be parsed.
         """
 
+    @abstractmethod
+    def start_reporting_calls(self) -> None:
+        """Prepare for reporting calls. Earlier requests may still be waiting for their responses."""
+
+    @abstractmethod
+    def report_request(self, request: Any, data: bytes, now: float) -> None:
+        """Begin the call that a request starts, if it starts one. `data` is the request's first fragment."""
+
     def after_client_data(self, now: float, out: list[Command]) -> None:
         """Do any work that has to wait until a whole read from the client has been processed."""
 
@@ -143,12 +156,22 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         self.toxics = [toxic for toxic in toxics if toxic.protocol == self.protocol]
-        if not self.toxics:
+        if self.calls.is_active and not self._reports_calls:
+            self.calls.previous_name = self.calls.previous_name or self.command_timer.latest_name
+            self.start_reporting_calls()
+        self._reports_calls = self.calls.is_active
+        if not (self.toxics or self._reports_calls):
             self.flush_partial(UPSTREAM, now, out)
 
     def injected_error(self, request: Any) -> bytes | None:
         """Return the error with which the first matching toxic rejects the request, or None."""
-        return next((error for toxic in self.toxics if (error := toxic.refuse(request)) is not None), None)
+        for toxic in self.toxics:
+            if (error := toxic.refuse(request)) is not None:
+                if (call := self.calls.current[UPSTREAM]) is not None:
+                    call.has_failed = True
+                    self.calls.mark_affected(call, toxic)
+                return error
+        return None
 
     def injected_state(self, request: Any) -> Any:
         """Return the first toxic's override for a query about the server's state, or None if no toxic has one.
@@ -203,7 +226,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             self.pipeline.opaque_timer.on_client_data(data, now)
         # `self.toxics` holds only the toxics for this protocol. Toxics that act on raw bytes run later, in the
         # pipeline.
-        if not (self.toxics or self.has_pending_work):
+        if not (self.toxics or self._reports_calls or self.has_pending_work):
             self._try_parse_passively(direction, data)
             self.pipeline.emit(direction, None, data, now, out)
             return
@@ -241,6 +264,8 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         for fragment in self._request_parser.feed(data):
             already_sent = min(self._flushed_bytes, len(fragment.data))
             self._flushed_bytes -= already_sent
+            if self._reports_calls:
+                self._report_fragment(fragment, now)
             if fragment.request is not None:
                 # A request cannot be intercepted once the server has received part of it.
                 replacement = None if already_sent else self.intercept_request(fragment.request, now, out)
@@ -252,8 +277,14 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             remainder = fragment.data[already_sent:]
             self.forward(UPSTREAM, b"" if self._discarding_request else remainder, now, out, length=len(remainder))
         self.after_client_data(now, out)
-        if not self.toxics:
+        if not (self.toxics or self._reports_calls):
             self.flush_partial(UPSTREAM, now, out)
+
+    def _report_fragment(self, fragment: RequestFragment, now: float) -> None:
+        if fragment.request is not None:
+            self.report_request(fragment.request, fragment.data, now)
+        elif (call := self.calls.current[UPSTREAM]) is not None:
+            call.content_hash.update(fragment.data)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         if direction == UPSTREAM and not self._discarding_request:

@@ -21,12 +21,14 @@ class CommandTimer:
     includes any delay that faults add to the response.
     """
 
-    __slots__ = ("_unit", "_unsent_responses", "counts", "now", "pending_requests")
+    __slots__ = ("_unit", "_unsent_responses", "counts", "latest_name", "now", "pending_requests")
 
     def __init__(self, unit: CallUnit) -> None:
         self._unit = unit
         self.counts: SecondCounters | None = None
         """The counters of the connection's proxy."""
+        self.latest_name = ""
+        """The name of the latest request."""
         self.now = 0.0
         """The arrival time of the data that the protocol filter is parsing."""
         self.pending_requests: deque[tuple[str, float, int]] = deque()
@@ -39,6 +41,11 @@ class CommandTimer:
         # request's arrival time, whether the response is an error, and the response's arrival time.
         self._unsent_responses: deque[tuple[str, float, bool, float]] = deque()
 
+    @property
+    def pending_count(self) -> int:
+        """The number of requests without a response."""
+        return sum(count for _, _, count in self.pending_requests)
+
     def on_request(self, name: str) -> None:
         """Record a request from the client.
 
@@ -48,6 +55,7 @@ class CommandTimer:
         Once there are `limits.MAX_PIPELINED_REQUESTS` entries, new requests are merged into the last entry. They share
         its arrival time, and the entry is renamed to `OTHER_OPERATIONS` if the names differ.
         """
+        self.latest_name = name
         if len(self.pending_requests) < limits.MAX_PIPELINED_REQUESTS:
             self.pending_requests.append((name, self.now, 1))
         else:

@@ -7,10 +7,10 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.faults.proxy_base import ConnectionAttemptParameters, ProxyFaultType
 
 
-class ConnectionLimitParameters(ConnectionFaultParameters):
+class ConnectionLimitParameters(ConnectionAttemptParameters):
     """Resets connections that exceed a limit, like a service whose connection pool is full."""
 
     max_connections: Annotated[

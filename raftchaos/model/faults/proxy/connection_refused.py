@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.faults.proxy_base import ConnectionAttemptParameters, ProxyFaultType
 from raftchaos.model.schema.base import INTERNAL
 
 
-class ConnectionRefusedParameters(ConnectionFaultParameters):
+class ConnectionRefusedParameters(ConnectionAttemptParameters):
     """Closes the port of a proxy, so that new connections are refused. Open connections are not affected.
 
     The kernel does not report the connections that it refuses, so a closed port would not show whether any client was
     affected. The port therefore stays open until the first client connects. That connection is accepted, counted and
     reset, as if the server were shutting down. If no client connects, the fault has had no effect.
 
-    With `probability`, `match` or `sample`, the port stays open and the selected connections are reset.
+    With `probability`, `match`, `sample` or `call`, the port stays open and the selected connections are reset.
     """
 
     # If true, the port is closed without waiting for the first client. It then remains unknown whether any client tried

@@ -31,7 +31,7 @@ GLOBAL_FAULT_TYPES: Final = (
 """The types that can be global faults. This excludes the types that act before a connection is established."""
 BYTE_STREAM_TYPES: Final = ("blackhole", "latency", "reset_peer")
 """The fault types that act on the byte stream. As global faults, they affect gRPC calls without any translation."""
-_SELECTING_PARAMETERS: Final = ("proxy", "calls", "match", "sample", "pulse")
+_SELECTING_PARAMETERS: Final = ("proxy", "calls", "call", "match", "sample", "pulse")
 """The parameters that select traffic. A candidate must not set them, because the search makes that selection."""
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.faults.proxy_base import ConnectionAttemptParameters, ProxyFaultType
 from raftchaos.model.schema.values import Direction, Milliseconds
 
 
-class SlowCloseParameters(ConnectionFaultParameters):
+class SlowCloseParameters(ConnectionAttemptParameters):
     """Delays the closing of connections through a proxy."""
 
     delay_ms: Annotated[

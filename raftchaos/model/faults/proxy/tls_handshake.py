@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from raftchaos.model.faults.proxy_base import ConnectionFaultParameters, ProxyFaultType
+from raftchaos.model.faults.proxy_base import ConnectionAttemptParameters, ProxyFaultType
 from raftchaos.model.schema.values import Milliseconds
 from raftchaos.model.schema.violations import FieldConflict, Violation
 
 
-class TlsHandshakeParameters(ConnectionFaultParameters):
+class TlsHandshakeParameters(ConnectionAttemptParameters):
     """Presents an invalid certificate to new clients, or delays their handshake.
 
     Open connections are not affected. A client that accepts the certificate reaches the service. The fault reports two
@@ -38,7 +38,7 @@ class TlsHandshakeParameters(ConnectionFaultParameters):
             return FieldConflict("delayMs only with problem: slow")
         if self.match is not None and self.match.host:
             return FieldConflict("match without host: clients send the host name only during the handshake")
-        return None
+        return super().validate()
 
 
 FAULT = ProxyFaultType(

@@ -6,9 +6,10 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from raftchaos.model.faults.proxy_base import ProxyFaultType, RequestSelectionParameters
+from raftchaos.model.faults.proxy_base import CallSelection, ProxyFaultType, RequestSelectionParameters
 from raftchaos.model.schema.base import Constraint
 from raftchaos.model.schema.values import CorruptionRate, Direction, Milliseconds, Probability
+from raftchaos.model.schema.violations import FieldConflict, Violation
 
 _RESERVED_CLOSE_CODES = frozenset({1004, 1005, 1006, 1015})
 """The close codes that must not appear in a close frame (RFC 6455, 7.4)."""
@@ -54,6 +55,14 @@ class WebsocketParameters(RequestSelectionParameters):
         Direction,
         "Which messages are affected: downstream (from the service, the default), upstream (from the client), or both.",
     ] = "downstream"
+    call: Annotated[
+        CallSelection | None, "Affects only some of the new connections: {name: connect, number, count}."
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.call is not None and not self.call.is_connect:
+            return FieldConflict("call only with name: connect, because WebSocket messages are not calls")
+        return None
 
 
 FAULT = ProxyFaultType(

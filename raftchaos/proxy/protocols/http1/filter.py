@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
@@ -32,6 +33,8 @@ from raftchaos.proxy.protocols.http1.parser import (
 )
 from raftchaos.proxy.protocols.http1.rewrite import MessageEditor
 from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
+from raftchaos.proxy.protocols.http_calls import begin_http_call
+from raftchaos.proxy.protocols.opaque_calls import report_opaque_reply, report_opaque_request
 from raftchaos.proxy.protocols.websocket.filter import is_websocket_upgrade
 from raftchaos.proxy.stats.counters import ProxyCounters
 
@@ -100,7 +103,8 @@ class Http1Filter(Http1Tracker):
                 and is_websocket_upgrade(upgrade_exchange)
             )
         else:
-            must_hold = requests.is_paused or (bool(self.request_toxics) and certainly_begins_request(requests.buffer))
+            needs_whole_heads = bool(self.request_toxics) or self._calls.is_active
+            must_hold = requests.is_paused or (needs_whole_heads and certainly_begins_request(requests.buffer))
         if not must_hold:
             self._flush_partial(UPSTREAM, now, out)
         if not self._response_toxics:
@@ -129,8 +133,9 @@ class Http1Filter(Http1Tracker):
         if self.non_http_counter:
             self._on_non_http_data(UPSTREAM, data, now, out)
             return
-        exchange = self._requests.read_single(data, allow_body=not self.request_toxics)
-        if exchange is not None and self.request_toxics:
+        needs_fragments = bool(self.request_toxics) or self._calls.is_active
+        exchange = self._requests.read_single(data, allow_body=not needs_fragments)
+        if exchange is not None and needs_fragments:
             self._on_request_fragment(MessageFragment(HEAD, exchange, data, True), now, out)
             return
         if exchange is not None:
@@ -163,6 +168,8 @@ class Http1Filter(Http1Tracker):
         if fragment.kind == RAW:
             self._leave_http(UPSTREAM, data, already_sent, now, out)
             return
+        if self._calls.is_active and exchange is not None:
+            self._report_request_fragment(exchange, fragment, now)
         if fragment.kind == HEAD and exchange is not None:
             self._start_exchange(exchange, now)
             if not already_sent:  # A request cannot be intercepted once the server has received part of it.
@@ -184,6 +191,14 @@ class Http1Filter(Http1Tracker):
         else:
             self.send_due(now, out)
 
+    def _report_request_fragment(self, exchange: Exchange, fragment: MessageFragment, now: float) -> None:
+        if fragment.kind == HEAD:
+            exchange.call = begin_http_call(self._calls, exchange.head, CallProtocol.HTTP, now)
+            # HTTP/1.1 data is labeled by its exchange. Data without one, such as the next partial head, has no call.
+            self._calls.current[UPSTREAM] = None
+        elif exchange.call is not None:
+            exchange.call.content_hash.update(fragment.data)
+
     def _intercept(self, exchange: Exchange, now: float) -> None:
         """Offer the request to the toxics until one of them provides a local reply."""
         for toxic in self.request_toxics:
@@ -192,6 +207,7 @@ class Http1Filter(Http1Tracker):
                 exchange.local_reply, exchange.local_reply_at = reply
                 exchange.replying_toxic = toxic
                 exchange.is_affected = True
+                self._calls.mark_affected(exchange.call, toxic)
                 self.pending_replies += 1
                 self._requests.is_paused = exchange.request_complete and exchange.local_reply_at > 0
                 return
@@ -254,7 +270,7 @@ class Http1Filter(Http1Tracker):
             reply = exchange.local_reply or b""
             pipeline.emit(DOWNSTREAM, exchange, reply, now, out)
             exchange.status = int(reply[_STATUS_CODE] or 0)
-            self.undelivered_exchanges.append(exchange)
+            self._await_delivery(exchange, now)
             if not exchange.head.keep_alive:
                 pipeline.input_ended[DOWNSTREAM] = True
                 self.is_closing = True
@@ -286,7 +302,7 @@ class Http1Filter(Http1Tracker):
             self.pending_server_close = close_mode
             return True
         if close_mode is CloseMode.CLOSE and self._exchanges and isinstance(self._responses.body, CloseDelimitedBody):
-            self.undelivered_exchanges.append(self._exchanges.popleft())
+            self._await_delivery(self._exchanges.popleft(), now)
         return False
 
     # ---- Data from the server
@@ -341,7 +357,7 @@ class Http1Filter(Http1Tracker):
         if self.close_mode is not None:
             return
         if fragment.is_last:
-            self.undelivered_exchanges.append(self._exchanges.popleft())
+            self._await_delivery(self._exchanges.popleft(), now)
         if self._responses.has_switched_protocols:
             self._upgrade(fragment, now, out)
         elif fragment.is_last:
@@ -354,11 +370,17 @@ class Http1Filter(Http1Tracker):
             is_dequeued: Whether the caller has already moved the exchange to `undelivered_exchanges`.
         """
         if not is_dequeued:
-            self.undelivered_exchanges.append(self._exchanges.popleft())
+            self._await_delivery(self._exchanges.popleft(), now)
         if self.pending_replies:
             self.send_due(now, out)
         if self._requests.is_paused:
             self._resume_requests(now, out)
+
+    def _await_delivery(self, exchange: Exchange, now: float) -> None:
+        """Record that the whole response has been emitted. Faults may still keep it from reaching the client."""
+        self.undelivered_exchanges.append(exchange)
+        if exchange.call is not None:
+            self._calls.complete(exchange.call, now, status=exchange.status)
 
     def _resume_requests(self, now: float, out: list[Command]) -> None:
         """Resume request parsing, which was paused for an upgrade that was declined or for a delayed local reply."""
@@ -383,6 +405,11 @@ class Http1Filter(Http1Tracker):
         if protocol_filter is None:
             if direction == UPSTREAM and self._pipeline.opaque_timer is not None:
                 self._pipeline.opaque_timer.on_client_data(data[already_sent:], now)
+            if self._calls.is_active and data:
+                if direction == DOWNSTREAM:
+                    report_opaque_reply(self._calls, now)
+                elif not self._is_subscriber:
+                    report_opaque_request(self._calls, data, now)
             self._pipeline.emit(direction, None, data[already_sent:], now, out)
             return
         protocol_filter.on_data(direction, data[already_sent:], now, out)
@@ -393,8 +420,7 @@ class Http1Filter(Http1Tracker):
                 self.close_mode = CloseMode.RESET
             self._drop_failed_filter()
             for toxic in self._all_toxics:
-                # A *call* is an HTTP/2 request with its response.
-                if toxic.acts_on_calls:
+                if toxic.acts_on_streams:
                     toxic.on_unsupported_traffic(MissCause.UNKNOWN_BYTES)
 
     def _upgrade(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
@@ -448,7 +474,7 @@ class Http1Filter(Http1Tracker):
 
     def _count_if_affected(self, exchange: Exchange) -> None:
         """Count the request as affected if a fault acted on it, or if a fault acts on all bytes of the connection."""
-        if exchange.is_affected or self._has_byte_toxic:
+        if exchange.is_affected or self._has_byte_toxic or (exchange.call is not None and exchange.call.affected_by):
             self._stats.current_second.record_affected(exchange.head)
 
     def on_close(self) -> None:

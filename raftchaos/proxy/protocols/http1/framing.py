@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
+from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.protocols.http1.parser import (
     HEAD_END,
     AmbiguousLengthError,
@@ -65,6 +66,7 @@ class Exchange:
     """A request, its response, and the state that faults keep about them."""
 
     __slots__ = (
+        "call",
         "continue_sent",
         "editors",
         "head",
@@ -113,6 +115,8 @@ class Exchange:
         self.editors: list[MessageEditor | None] | None = None
         """For each direction, the editor that applies the faults' changes to the message."""
         self.observer: ExchangeObserver | None = None
+        self.call: ActiveCall | None = None
+        """The exchange as a call, or None if calls were not being tracked when it began."""
         self.trial_toxic: object = None
         """The toxic applied to this request by exploration (the automatic search for harmful faults), or None."""
 

@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
+from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, SUBSCRIBED_COUNTER, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
@@ -55,10 +55,12 @@ class Http1Tracker:
     __slots__ = (
         "_abandoned",
         "_all_toxics",
+        "_calls",
         "_client_hello",
         "_exchanges",
         "_filter",
         "_flushed_bytes",
+        "_is_subscriber",
         "_last_upload_poll",
         "_notify_engine",
         "_pipeline",
@@ -81,6 +83,8 @@ class Http1Tracker:
         """Create a tracker that calls `notify_engine` when it encounters something that the engine must handle."""
         self._stats = stats
         self._pipeline = pipeline
+        self._calls = pipeline.calls
+        self._is_subscriber = False  # Whether the client only listens, so that its opaque data contains no calls.
         self._notify_engine = notify_engine
         self._exchanges: deque[Exchange] = deque()  # The exchanges without a complete response, oldest first.
         self._requests = RequestReader()
@@ -398,6 +402,7 @@ class Http1Tracker:
         if self._filter is not None and self._filter.is_unparsable:
             if isinstance(self._filter, RequestResponseFilter):
                 self.add_protocol_note(self._filter.protocol, self._filter.unparsable_counter)
+                self._is_subscriber = self._filter.unparsable_counter == SUBSCRIBED_COUNTER
             self._filter = None
 
     def _switch_protocols(self, fragment: MessageFragment) -> bytes:

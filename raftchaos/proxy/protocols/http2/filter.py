@@ -18,6 +18,7 @@ import heapq
 from collections.abc import Sequence
 
 from raftchaos import limits
+from raftchaos.model.scan.calls import CallOutcome, CallProtocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline
@@ -26,6 +27,7 @@ from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from raftchaos.proxy.protocols.http2.codec import Frame, HeaderList, Http2ParseError
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction, grpc_to_http_status
+from raftchaos.proxy.protocols.http_calls import begin_http_call
 from raftchaos.proxy.stats.counters import ProxyCounters
 
 # The flag of a SETTINGS frame that only acknowledges the other endpoint's settings.
@@ -37,6 +39,7 @@ class Http2Filter(ProtocolFilter):
     """Tracks the streams of one HTTP/2 connection, and applies toxics to them."""
 
     __slots__ = (
+        "_calls",
         "_deadlines",
         "_delayed_bytes",
         "_delayed_streams",
@@ -59,6 +62,7 @@ class Http2Filter(ProtocolFilter):
         A gRPC status is recorded as its HTTP equivalent.
         """
         self._pipeline = pipeline
+        self._calls = pipeline.calls
         self.stats = stats
         self._now = 0.0
         self._directions = (http2_codec.DirectionState(http2_codec.PREFACE), http2_codec.DirectionState(b""))
@@ -133,6 +137,9 @@ class Http2Filter(ProtocolFilter):
         self._streams[stream_id] = stream = Http2Stream(stream_id, self._stream_count, fields, self._now)
         self._stream_count += 1
         self.stats.requests += 1
+        if self._calls.is_active:
+            protocol = CallProtocol.GRPC if stream.is_grpc else CallProtocol.HTTP2
+            stream.call = begin_http_call(self._calls, stream.head, protocol, self._now)
         return stream
 
     def _retire_if_closed(self, stream: Http2Stream | None) -> None:
@@ -149,6 +156,8 @@ class Http2Filter(ProtocolFilter):
         """Stop tracking the stream, and record its outcome. Status 0 means that it got no response."""
         if self._streams.pop(stream.stream_id, None) is None:
             return
+        if status:
+            self._calls.complete(stream.call, self._now, status=status)
         if stream.observer is not None:
             stream.observer.on_complete(status, self._now - stream.started_at)
             if stream.observer.excluded_from_stats:
@@ -161,7 +170,7 @@ class Http2Filter(ProtocolFilter):
                 self.stats.current_second.record_sample_membership(
                     stream.sampled, status, self._now - stream.started_at
                 )
-            if stream.action is not None:
+            if stream.action is not None or (stream.call is not None and stream.call.affected_by):
                 self.stats.current_second.record_affected(stream.head)
 
     # ---- Applying toxics
@@ -169,7 +178,7 @@ class Http2Filter(ProtocolFilter):
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         self._now = now
         previous_toxics = self._toxics
-        self._toxics = [toxic for toxic in toxics if toxic.acts_on_calls]
+        self._toxics = [toxic for toxic in toxics if toxic.acts_on_streams]
         for stream in list(self._streams.values()):
             if stream.action is not None and stream.action.fault_ended:
                 stream.action = None
@@ -179,12 +188,11 @@ class Http2Filter(ProtocolFilter):
                 stream, [toxic for toxic in self._toxics if toxic not in previous_toxics], can_intercept=False
             )
         self._emit_output(now, out)
-        if not self._toxics and not self._is_modified:
+        if not (self._toxics or self._is_modified or self._calls.is_active):
             for direction in DIRECTIONS:
                 self._pipeline.emit(direction, None, self._take_partial_frame(direction), now, out)
 
-    @staticmethod
-    def _offer_to_toxics(stream: Http2Stream, toxics: Sequence[Toxic], *, can_intercept: bool) -> None:
+    def _offer_to_toxics(self, stream: Http2Stream, toxics: Sequence[Toxic], *, can_intercept: bool) -> None:
         """Give the stream the action of the first toxic that selects it, unless the stream already has an action.
 
         Args:
@@ -192,14 +200,17 @@ class Http2Filter(ProtocolFilter):
                 change its request headers.
         """
         stream.offered_to_toxics = True
-        if stream.action is None:
-            stream.action = next(
-                (action for toxic in toxics if (action := toxic.on_call(stream, can_intercept=can_intercept))), None
-            )
-            stream.messages_since_action = 0
+        if stream.action is not None:
+            return
+        stream.messages_since_action = 0
+        for toxic in toxics:
+            stream.action = toxic.on_stream(stream, can_intercept=can_intercept)
+            if stream.action is not None:
+                self._calls.mark_affected(stream.call, toxic)
+                return
 
     def on_data(self, direction: int, data: bytes, now: float, out: list[Command]) -> None:
-        if not self._toxics and not self._is_modified:
+        if not (self._toxics or self._is_modified or self._calls.is_active):
             self.observe(direction, data, now)
             self._pipeline.emit(direction, None, data, now, out)
             return
@@ -215,6 +226,8 @@ class Http2Filter(ProtocolFilter):
                 self._retire_if_closed(stream)
                 if not state.is_mid_frame and state.deferred_frames:
                     state.output.append(state.take_output())
+                if self._calls.is_active:
+                    self._emit_frame_of_call(direction, frame, stream, now, out)
         except Http2ParseError:
             self.is_unparsable = True
             self.must_reset = self._is_modified
@@ -222,6 +235,29 @@ class Http2Filter(ProtocolFilter):
             state.output.append((unrelayed_data + state.reader.buffer)[state.flushed_bytes :])
             self._directions[1 - direction].output.append(self._take_partial_frame(1 - direction))
         self._emit_output(now, out)
+
+    def _emit_frame_of_call(
+        self, direction: int, frame: Frame, stream: Http2Stream | None, now: float, out: list[Command]
+    ) -> None:
+        """Emit the output for one frame, labeled with the call of its stream, and report the end of that call."""
+        calls = self._calls
+        call = None if stream is None else stream.call
+        # Frames for flow control belong to no call, because the other end may need them before it can reply.
+        is_content = frame.kind in (http2_codec.HEADERS, http2_codec.DATA)
+        calls.current = [call, call] if is_content else [None, None]
+        self._emit_output(now, out)
+        calls.current = [None, None]
+        if stream is None or call is None:
+            return
+        if direction == UPSTREAM and frame.kind == http2_codec.DATA:
+            call.content_hash.update(frame.payload)
+        if frame.kind == http2_codec.RST_STREAM and direction == UPSTREAM:
+            calls.now = now
+            calls.abandon(call, CallOutcome.CLIENT_CLOSED)
+        elif stream.stream_id not in self._streams or (
+            stream.closed[DOWNSTREAM] and not stream.has_delayed_frames(DOWNSTREAM)
+        ):
+            calls.complete(call, now, failed=not stream.status, status=stream.status or None)
 
     def _relay_frame(
         self,
@@ -395,9 +431,9 @@ class Http2Filter(ProtocolFilter):
         queue = stream.delay_queues[1 - direction]
         if queue is not None:
             dropped_chunks = queue.flush()
-            self._delayed_bytes[1 - direction] -= sum(len(data) for _, data, _ in dropped_chunks)
+            self._delayed_bytes[1 - direction] -= sum(len(data) for _, data, _, _ in dropped_chunks)
             self._refund_window(
-                1 - direction, sum(http2_codec.flow_controlled_bytes(data) for _, data, _ in dropped_chunks)
+                1 - direction, sum(http2_codec.flow_controlled_bytes(data) for _, data, _, _ in dropped_chunks)
             )
             self._release_due_frames(stream, 1 - direction, now)
 
@@ -425,7 +461,7 @@ class Http2Filter(ProtocolFilter):
             queue = stream.delay_queues[direction] = DelayQueue(self._pipeline.budget)
         queue.push(due_time, data)
         # The queue keeps frames in order, so it postpones this frame if an earlier one is due after `due_time`.
-        queued_due_time, _, _ = queue.chunks[-1]
+        queued_due_time, _, _, _ = queue.chunks[-1]
         heapq.heappush(self._deadlines, (queued_due_time, stream.stream_id, direction))
         self._delayed_bytes[direction] += len(data)
         self._delayed_streams[stream] = None
@@ -434,7 +470,7 @@ class Http2Filter(ProtocolFilter):
         """Send the stream's delayed frames that are due at `now`. If `now` is `NEVER` (infinity), send them all."""
         queue = stream.delay_queues[direction]
         if queue is not None:
-            for _, data, _ in queue.pop_due(now):
+            for _, data, _, _ in queue.pop_due(now):
                 self._delayed_bytes[direction] -= len(data)
                 self._directions[direction].enqueue(data)
         if not stream.has_delayed_frames(UPSTREAM) and not stream.has_delayed_frames(DOWNSTREAM):

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model.faults.proxy.grpc import HTTP_STATUSES
+from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.protocols.http1.framing import ExchangeObserver
@@ -120,6 +121,7 @@ class Http2Stream:
 
     __slots__ = (
         "action",
+        "call",
         "canceled_by_client",
         "closed",
         "delay_queues",
@@ -171,6 +173,8 @@ class Http2Stream:
         The value is None if no fault with a sample has seen the stream.
         """
         self.action: StreamAction | None = None
+        self.call: ActiveCall | None = None
+        """The stream as a call, or None if calls were not being tracked when it began."""
         self.observer: ExchangeObserver | None = None
         """If set, the object that receives the stream's status and duration when the stream ends."""
         self.messages_since_action = 0

@@ -17,10 +17,12 @@ from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
 from raftchaos.model.state.coverage import MissCause
+from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.kafka import messages as kafka
+from raftchaos.proxy.protocols.kafka.calls import client_software, describe_request
 from raftchaos.proxy.protocols.kafka.codec import FrameSplitter
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
@@ -35,6 +37,8 @@ _MAX_PENDING_RESPONSES_FACTOR: Final = 32
 
 Backpressure normally pauses reading long before that.
 """
+_CORRELATION_ID_END: Final = 12
+"""The offset in a request after its correlation ID, which differs when the request is repeated."""
 
 TOPIC_NAMES: Final[dict[int, bytes]] = {}
 """Topic names by topic ID, for the newer requests that carry only IDs.
@@ -116,6 +120,7 @@ class KafkaFilter(RequestResponseFilter):
     """Tracks the requests and responses of one connection to a broker."""
 
     __slots__ = (
+        "_awaiting_calls",
         "_changed_request_bytes",
         "_flushed_response_bytes",
         "_in_pending_response",
@@ -131,6 +136,7 @@ class KafkaFilter(RequestResponseFilter):
         super().__init__(pipeline, _RequestParser(self._request_frames))
         self._response_frames = FrameSplitter(self._response_bytes_needed)
         self._pending: deque[_PendingResponse] = deque()
+        self._awaiting_calls = ReplyQueue()
         self._changed_request_bytes = 0  # The sum of `request_size` over all pending responses.
         # Whether the frame now arriving from the broker answers the oldest pending request.
         self._in_pending_response = False
@@ -208,9 +214,25 @@ class KafkaFilter(RequestResponseFilter):
             self._flushed_response_bytes = len(self._response_frames.buffer)
 
     def on_request_forwarded(self, request: tuple[RequestHeader | None, bytes]) -> None:
-        header, _ = request
+        header, frame = request
+        if header is not None and header.api is kafka.API_VERSIONS:
+            self.calls.client_library = client_software(header, frame)
         if header is not None and header.expects_response:
             self._expect_response(_PendingResponse(header))
+
+    def start_reporting_calls(self) -> None:
+        self._awaiting_calls = ReplyQueue(len(self._pending))
+
+    def report_request(self, request: tuple[RequestHeader | None, bytes], data: bytes, now: float) -> None:
+        header, _ = request
+        if header is None:
+            self.calls.current[UPSTREAM] = None
+            return
+        call = self.calls.begin(describe_request(header, data), now, data[_CORRELATION_ID_END:])
+        if header.expects_response:
+            self._awaiting_calls.append(call)
+        else:
+            self.calls.complete(call, now)
 
     def _expect_response(self, pending: _PendingResponse) -> None:
         if len(self._pending) >= _MAX_PENDING_RESPONSES_FACTOR * limits.MAX_PIPELINED_REQUESTS:
@@ -238,6 +260,7 @@ class KafkaFilter(RequestResponseFilter):
                 toxic.on_unsupported_traffic(MissCause.KAFKA_MESSAGE)
                 continue
             change = next_change
+            self.calls.mark_affected(self.calls.current[UPSTREAM], toxic)
             if change.rewrite_response:
                 rewrites.append(change.rewrite_response)
             if not change.request:
@@ -258,7 +281,7 @@ class KafkaFilter(RequestResponseFilter):
     # ---- Responses
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
-        self.pipeline.emit(DOWNSTREAM, None, self._take_local_responses(now), now, out)
+        self._send_local_responses(now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
         if direction == UPSTREAM:
@@ -281,11 +304,12 @@ class KafkaFilter(RequestResponseFilter):
                 output = fragment[already_sent:]
             else:
                 output = self._apply_rewrites(pending, fragment, now)
+            self.calls.current[DOWNSTREAM] = self._awaiting_calls.oldest()
             self._track_response(fragment, is_first=is_first, rewritten=output)
-            self.forward(
-                DOWNSTREAM, output + self._take_local_responses(now), now, out, length=len(fragment) - already_sent
-            )
+            self.forward(DOWNSTREAM, output, now, out, length=len(fragment) - already_sent)
+            self._send_local_responses(now, out)
         if not (self._pending and self._pending[0].rewrites):
+            self.calls.current[DOWNSTREAM] = self._awaiting_calls.oldest()
             self.flush_partial(DOWNSTREAM, now, out)
 
     def _apply_rewrites(self, pending: _PendingResponse, response: bytes, now: float) -> bytes:
@@ -298,20 +322,20 @@ class KafkaFilter(RequestResponseFilter):
                 toxic.on_unsupported_traffic(MissCause.KAFKA_MESSAGE)
         return response
 
-    def _take_local_responses(self, now: float) -> bytes:
-        """Remove and return the local responses at the front of the queue.
+    def _send_local_responses(self, now: float, out: list[Command]) -> None:
+        """Send the local responses at the front of the queue.
 
-        Return b"" while a frame from the broker is only partly received, because nothing may be inserted into a frame.
+        Send none while a frame from the broker is only partly received, because nothing may be inserted into a frame.
         """
-        responses = []
         while (
             self._pending
             and self._pending[0].local_response
             and not (self._response_frames.remaining_bytes or self._response_frames.buffer)
         ):
-            responses.append(self._apply_rewrites(self._pending[0], self._pending[0].local_response, now))
+            response = self._apply_rewrites(self._pending[0], self._pending[0].local_response, now)
+            self.calls.current[DOWNSTREAM] = self._awaiting_calls.oldest()
             self._on_response_complete(failed=True)
-        return b"".join(responses)
+            self.pipeline.emit(DOWNSTREAM, None, response, now, out)
 
     def _track_response(self, fragment: bytes, *, is_first: bool, rewritten: bytes = b"") -> None:
         """Update the pending responses for a fragment from the broker.
@@ -338,6 +362,8 @@ class KafkaFilter(RequestResponseFilter):
         self.command_timer.on_response(failed=failed)
         pending = self._pending.popleft()
         self._changed_request_bytes -= pending.request_size
+        if self.calls.is_active:
+            self.calls.complete(self._awaiting_calls.pop(), self.command_timer.now, failed=failed)
 
 
 def _record_topic_names(request: RequestHeader, response: bytes) -> None:

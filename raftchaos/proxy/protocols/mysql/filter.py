@@ -13,16 +13,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.mysql import calls as mysql_calls
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
 
 _MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a statement is read.
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
 _HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.
+_MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
 
 # Capability flags
 _CLIENT_SSL = 0x800
@@ -38,6 +42,7 @@ _COM_STMT_CLOSE = 0x19
 # The first byte of a response's payload
 _OK: Final = b"\0"
 _ERR: Final = b"\xff"
+_AUTH_SWITCH: Final = b"\xfe"
 
 _ER_LOCK_DEADLOCK: Final = (1213).to_bytes(2, "little")
 _ROLLBACK_PACKET: Final = b"\x09\0\0\0\x03ROLLBACK"
@@ -88,6 +93,7 @@ class MySqlFilter(RequestResponseFilter):
     __slots__ = (
         "_awaits_login_result",
         "_handshake_response_seen",
+        "_latest_ok_packet",
         "_packet_reader",
         "_pending_prepare",
         "_prepared_statements",
@@ -105,6 +111,7 @@ class MySqlFilter(RequestResponseFilter):
         self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
         self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
         self._replacement_response: bytes | None = None  # Sent in place of the server's next response.
+        self._latest_ok_packet = b""  # The start of its payload, which has the state of the transaction.
 
     @property
     def has_pending_work(self) -> bool:
@@ -130,6 +137,8 @@ class MySqlFilter(RequestResponseFilter):
             return
         # `data[4:5]` is the first byte of the payload, after the packet header.
         self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
+        if data[4:5] == _OK and self._pending_prepare is None:
+            self._latest_ok_packet = data[_HEADER_BYTES:_MAX_OK_PREFIX_BYTES]
         if self.command_timer.pending_requests:
             # Rows are not parsed, so a command is timed until the first byte of its response.
             self.command_timer.on_response(failed=self._replacement_response is not None or data[4:5] == _ERR)
@@ -157,6 +166,7 @@ class MySqlFilter(RequestResponseFilter):
                 # The argument names the counter of connections that cannot be parsed for this reason.
                 raise ProtocolError(MissCause.TLS if unsupported_flags & _CLIENT_SSL else MissCause.COMPRESSION)
             self._awaits_login_result = True
+            self.calls.client_library = mysql_calls.client_library(request.payload)
         elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
             self._prepared_statements.pop(request.payload[1:5], None)
         elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_PREPARE]):
@@ -175,6 +185,40 @@ class MySqlFilter(RequestResponseFilter):
             return self._prepared_statements.get(request.payload[1:5], b"")
         return request.payload[1:] if request.payload[0] == _COM_QUERY else b""
 
+    def start_reporting_calls(self) -> None:
+        """Do nothing, because client and server take turns: a response always belongs to the latest command."""
+
+    def report_request(self, request: ClientPacket, data: bytes, now: float) -> None:
+        command = request.payload[0] if request.payload else None
+        content = data[_HEADER_BYTES:]
+        if not self._handshake_response_seen:
+            description = mysql_calls.LOGIN
+        elif request.sequence_id:  # The packet continues a login or a long command.
+            return
+        elif command in (_COM_QUERY, _COM_STMT_EXECUTE):
+            sql = self._executed_sql(request)
+            in_transaction = mysql_calls.is_in_transaction(self._latest_ok_packet)
+            description = describe_statement(CallProtocol.MYSQL, sql or None, in_transaction=in_transaction)
+            if command == _COM_STMT_EXECUTE:  # The statement's ID differs between connections, unlike its text.
+                content = sql + content[5:]
+        elif command in mysql_calls.SESSION_COMMANDS:
+            description = mysql_calls.SESSION_COMMANDS[command]
+        else:
+            self.calls.current = [None, None]
+            return
+        self.calls.current[DOWNSTREAM] = self.calls.begin(description, now, content)
+
+    def _complete_call(self, response: bytes, now: float) -> None:
+        """Complete the current call at the first bytes of its response, because rows are not parsed."""
+        call = self.calls.current[DOWNSTREAM]
+        if call is None:
+            return
+        if self._awaits_login_result and response[4:5] == _AUTH_SWITCH:
+            return
+        if response[4:5] == _OK and not call.is_reply_complete:
+            call.rows_changed = mysql_calls.changed_rows(call.description, response[_HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
+        self.calls.complete(call, now, failed=response[4:5] == _ERR)
+
     def intercept_request(self, request: ClientPacket, now: float, out: list[Command]) -> bytes | None:
         sql = self._executed_sql(request)
         statement = sql.decode(errors="replace")
@@ -191,13 +235,14 @@ class MySqlFilter(RequestResponseFilter):
             return None
         self.command_timer.on_request(statement_name(sql, mysql=True))
         # Bytes 5 and 6 of an ERR packet are its error code.
-        if error[5:7] == _ER_LOCK_DEADLOCK:
-            # A real deadlock rolls back the transaction. Send ROLLBACK to the server, and replace its response with the
-            # error.
+        if error[5:7] == _ER_LOCK_DEADLOCK or statement_name(sql, mysql=True) == "commit":
+            # A real deadlock or failed COMMIT rolls back the transaction. Send ROLLBACK to the server, and replace its
+            # response with the error.
             self._replacement_response = error
             return _ROLLBACK_PACKET
         self.command_timer.on_response(failed=True)
         self.pipeline.emit(DOWNSTREAM, None, error, now, out)
+        self._complete_call(error, now)
         return b""
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
@@ -210,7 +255,9 @@ class MySqlFilter(RequestResponseFilter):
         self.parse_passively(DOWNSTREAM, data)
         replacement = self._replacement_response
         self._replacement_response = None
-        self.forward(DOWNSTREAM, data if replacement is None else replacement, now, out, length=len(data))
+        response = data if replacement is None else replacement
+        self.forward(DOWNSTREAM, response, now, out, length=len(data))
+        self._complete_call(response, now)
 
 
 def error_packet(error_code: int, sql_state: str, message: str) -> bytes:

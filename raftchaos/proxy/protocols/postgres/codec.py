@@ -24,8 +24,8 @@ _TYPES_WITH_PARSED_BODY: Final = (b"", b"Q", b"P", b"B")  # Startup (no type byt
 _ERROR_RESPONSE_TYPE: Final = ord("E")
 _LENGTH_BYTES: Final = 4
 # A header is the type byte and the length field. The length includes the length field but not the type byte.
-_HEADER_BYTES: Final = 5
-_BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
+HEADER_BYTES: Final = 5
+BACKEND_TYPES: Final = b"123ACDEGHIKNRSTVWZcdnstv"
 READY_FOR_QUERY_HEADER: Final = b"Z\0\0\0\5"
 """A ReadyForQuery message without its last byte, the transaction status."""
 
@@ -62,8 +62,8 @@ class FrontendReader:
         offset = 0
         size = len(data)
         messages = []
-        while offset + _HEADER_BYTES <= size:
-            body_start = offset + _HEADER_BYTES
+        while offset + HEADER_BYTES <= size:
+            body_start = offset + HEADER_BYTES
             end = offset + 1 + int.from_bytes(data[offset + 1 : body_start], "big")
             if data[offset] not in b"DEHd":  # Describe, Execute, Flush and CopyData
                 body_end = end if end - offset < _MAX_PARSED_BYTES else offset + _MAX_PARSED_BYTES
@@ -80,7 +80,7 @@ class FrontendReader:
             start = offset
             message = None
             if not self.remaining_bytes:
-                header_size = _LENGTH_BYTES if self._awaits_startup else _HEADER_BYTES
+                header_size = _LENGTH_BYTES if self._awaits_startup else HEADER_BYTES
                 kind = b"" if self._awaits_startup else data[offset : offset + 1]
                 size = 0
                 if len(data) >= offset + header_size:
@@ -133,9 +133,9 @@ class BackendReader:
         while offset < len(data):
             is_error = False
             if not self._remaining_bytes:
-                if data[offset] not in _BACKEND_TYPES:
+                if data[offset] not in BACKEND_TYPES:
                     raise ProtocolError
-                size = 1 + _read_length(data, offset + 1) if len(data) >= offset + _HEADER_BYTES else 0
+                size = 1 + _read_length(data, offset + 1) if len(data) >= offset + HEADER_BYTES else 0
                 is_error = data[offset] == _ERROR_RESPONSE_TYPE and size <= _MAX_BUFFERED_ERROR_BYTES
                 if not size or (is_error and len(data) < offset + size):
                     break
@@ -195,6 +195,11 @@ def encode_bind(portal: bytes, statement: bytes) -> bytes:
     """Return a Bind message for a prepared statement without parameters."""
     zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
     return _encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
+
+
+def encode_execute(portal: bytes) -> bytes:
+    """Return an Execute message that asks for all rows."""
+    return _encode_message(b"E", portal + b"\0" + bytes(4))
 
 
 def _encode_message(kind: bytes, body: bytes) -> bytes:

@@ -24,6 +24,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Com
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
+from raftchaos.proxy.protocols.postgres.calls import PostgresCalls
 from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
 from raftchaos.proxy.protocols.sql_names import statement_name
@@ -31,6 +32,8 @@ from raftchaos.proxy.protocols.sql_names import statement_name
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 _MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
 _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
+_PARSE_AND_BIND_COMPLETE: Final = b"1\0\0\0\x042\0\0\0\x04"
+_APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
 _ERROR_SEVERITY: Final = b"\0VERROR\0C"
 _OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1
@@ -62,6 +65,7 @@ class PostgresFilter(RequestResponseFilter):
         "_frontend_reader",
         "_marker_count",
         "_prepared_statements",
+        "_reported_calls",
         "_reported_standby",
         "_response_failed",
         "_server_tail",
@@ -91,6 +95,7 @@ class PostgresFilter(RequestResponseFilter):
         self._reported_standby = False
         # Whether the server discards messages until the next Sync, because of an error.
         self._skipping_until_sync = False
+        self._reported_calls = PostgresCalls(self.calls, 0, in_transaction=False)
 
     @property
     def has_pending_work(self) -> bool:
@@ -136,6 +141,17 @@ class PostgresFilter(RequestResponseFilter):
         self._backend_reader = BackendReader() if enabled else None
         self.pipeline.emit(DOWNSTREAM, None, buffered_data, now, out)
 
+    # ---- Calls
+
+    def start_reporting_calls(self) -> None:
+        in_transaction = self._server_is_ready and not self._server_tail.endswith(b"I")
+        self._reported_calls = PostgresCalls(
+            self.calls, self.command_timer.pending_count, in_transaction=in_transaction
+        )
+
+    def report_request(self, request: FrontendMessage, data: bytes, now: float) -> None:
+        self._reported_calls.on_message(request, data, self._prepared_statements, now)
+
     # ---- Tracking
 
     def parse_passively(self, direction: int, data: bytes) -> None:
@@ -180,6 +196,8 @@ class PostgresFilter(RequestResponseFilter):
             self._track_message(*request)
         elif postgres_codec.is_startup_message(request):
             self.command_timer.on_request(_CONNECT_OPERATION)
+            if application_name := _APPLICATION_NAME.search(request.body):
+                self.calls.client_library = application_name[1]
         else:
             self._encryption_requested = True
 
@@ -244,8 +262,6 @@ class PostgresFilter(RequestResponseFilter):
             # stored error is never removed.
             or len(self._errors_by_marker) >= limits.MAX_PIPELINED_REQUESTS
             or not sql
-            # Failing the Bind of a COMMIT would leave the transaction open, unlike a real failed COMMIT.
-            or (request.kind == b"B" and statement_name(sql) == "commit")
             or (error := self.injected_error(PostgresRequest(sql.decode(errors="replace")))) is None
         ):
             return None
@@ -254,9 +270,8 @@ class PostgresFilter(RequestResponseFilter):
         self._marker_count += 1
         self._errors_by_marker[self._marker_count] = error
         marker = b"raftchaos_fault_%d" % self._marker_count
-        if statement_name(sql) == "commit":
-            # A failed COMMIT ends the transaction, so the replacement has to roll it back.
-            return postgres_codec.encode_query(b"ROLLBACK; SELECT %s_commit" % marker)
+        if statement_name(sql) in ("commit", "end"):
+            return _failing_commit(request.kind, portal, marker + b"_commit")
         return (
             postgres_codec.encode_query(marker) if request.kind == b"Q" else postgres_codec.encode_bind(portal, marker)
         )
@@ -292,6 +307,14 @@ class PostgresFilter(RequestResponseFilter):
         return self.injected_state(PostgresRequest("", is_idle=True)) is not None
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        # The answer to a request for encryption is a single byte, not a message.
+        if self.calls.is_active and not self._encryption_requested:
+            for piece in self._reported_calls.split_replies(data, now):
+                self._on_server_piece(piece, now, out)
+        else:
+            self._on_server_piece(data, now, out)
+
+    def _on_server_piece(self, data: bytes, now: float, out: list[Command]) -> None:
         self._track_responses(data)
         if self._backend_reader is None:
             self.forward(DOWNSTREAM, data, now, out)
@@ -320,7 +343,7 @@ class PostgresFilter(RequestResponseFilter):
             output = fragment.data
             if next_marker and next_marker[2]:  # Group 2 is the suffix "_commit".
                 # The client must not see the result of the ROLLBACK that replaced its COMMIT.
-                output = output.removesuffix(_ROLLBACK_COMPLETE)
+                output = output.removesuffix(_ROLLBACK_COMPLETE).removesuffix(_PARSE_AND_BIND_COMPLETE)
             error = self._errors_by_marker.pop(int(marker[1]), None) if marker else None
             self.forward(DOWNSTREAM, output if error is None else b"", now, out, length=len(fragment.data))
             if error is not None:
@@ -331,3 +354,16 @@ class PostgresFilter(RequestResponseFilter):
         self.pipeline.emit(DOWNSTREAM, None, error, now, out)
         if _FATAL_SEVERITY in error:
             self.close_mode = CloseMode.CLOSE
+
+
+def _failing_commit(message_kind: bytes, portal: bytes, marker: bytes) -> bytes:
+    """Return the replacement for the Query or Bind of a COMMIT. Like a real failed COMMIT, it ends the transaction."""
+    if message_kind == b"Q":
+        return postgres_codec.encode_query(b"ROLLBACK; SELECT " + marker)
+    no_parameter_types = bytes(2)
+    return (
+        postgres_codec.encode_parse(no_parameter_types, b"ROLLBACK")
+        + postgres_codec.encode_bind(portal, b"")
+        + postgres_codec.encode_execute(portal)
+        + postgres_codec.encode_bind(portal, marker)
+    )

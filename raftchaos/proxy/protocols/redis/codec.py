@@ -19,6 +19,7 @@ Redis itself limits lines to the same size.
 """
 _MAX_SHORTCUT_COMMAND_BYTES: Final = 1024  # Larger commands do not use the shortcut `read_single`.
 _PARSED_WORDS: Final = 2  # The command's name and its first argument.
+_PARSED_CLIENT_WORDS: Final = 4  # CLIENT SETINFO names the client library in its third and fourth word.
 _BULK_TYPES: Final = b"$=!"  # Bulk string, verbatim string and bulk error
 _SEQUENCE_TYPES: Final = b"*~>"  # Array, set and push
 _SIMPLE_TYPES: Final = b"+-:,#_("  # The types that consist of a single line
@@ -32,6 +33,8 @@ class RedisCommand(NamedTuple):
     """The name in lowercase, such as `set`."""
     argument: str
     """The first argument, which is nearly always a key, or "" if there is none."""
+    options: tuple[bytes, ...] = ()
+    """The next two arguments of the command CLIENT. Those of other commands are not read."""
 
 
 class CommandReader:
@@ -104,7 +107,8 @@ class CommandReader:
         count = _parse_length(data[offset + 1 : end])
         offset = end + 1
         words = []
-        for _ in range(min(count, _PARSED_WORDS)):
+        parsed_words = _PARSED_WORDS
+        while len(words) < count and len(words) < parsed_words:
             end = data.find(b"\n", offset)
             if end < 0:
                 return None
@@ -118,7 +122,9 @@ class CommandReader:
                 return None
             words.append(data[offset : offset + size])
             offset += size + 2
-        self._remaining_arguments = max(0, count - _PARSED_WORDS)
+            if size == len(b"client") and words[0].lower() == b"client":
+                parsed_words = _PARSED_CLIENT_WORDS
+        self._remaining_arguments = count - len(words)
         return offset, _make_command(words)
 
     def _skip_arguments(self, data: bytes, offset: int) -> tuple[int, bool]:
@@ -236,7 +242,7 @@ class ReplyReader:
 def _make_command(words: list[bytes]) -> RedisCommand:
     name = words[0].decode(errors="replace") if words else ""
     argument = words[1].decode(errors="replace") if len(words) > 1 else ""
-    return RedisCommand(name.lower(), argument)
+    return RedisCommand(name.lower(), argument, tuple(words[_PARSED_WORDS:]))
 
 
 def _parse_length(digits: bytes, minimum: int = 0) -> int:

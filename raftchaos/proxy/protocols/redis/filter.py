@@ -21,8 +21,11 @@ from typing import ClassVar, Final, NamedTuple
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
 from raftchaos.model.state.call_units import CallUnit
+from raftchaos.model.state.coverage import SUBSCRIBED_COUNTER
+from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
 
@@ -54,12 +57,6 @@ _UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
 Of the CLIENT subcommands, only CLIENT REPLY has this effect.
 """
 
-_SUBSCRIBED_COUNTER: Final = "subscribed"
-"""The name of the counter for connections that are no longer parsed because the client has become a subscriber.
-
-MONITOR, SYNC and PSYNC count as subscriptions too.
-"""
-
 _STATE_CHANGING_COMMANDS: Final = frozenset(
     name.encode() for name in ("multi", *_TRANSACTION_END_COMMANDS, *_SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
 )
@@ -81,8 +78,11 @@ class RedisFilter(RequestResponseFilter):
     """Tracks the commands, replies and transaction state of one Redis connection."""
 
     __slots__ = (
+        "_awaiting_calls",
         "_command_reader",
         "_expected_replies",
+        "_library_name",
+        "_library_version",
         "_queued_commands",
         "_reply_buffer",
         "_reply_reader",
@@ -103,6 +103,9 @@ class RedisFilter(RequestResponseFilter):
         # The commands of the open transaction that the client sent while no fault was active.
         self._queued_commands: list[RedisCommand] = []
         self._reply_buffer = b""  # The start of a reply that will be rewritten.
+        self._awaiting_calls = ReplyQueue()
+        self._library_name = b""
+        self._library_version = b""
 
     @property
     def has_pending_work(self) -> bool:
@@ -142,10 +145,21 @@ class RedisFilter(RequestResponseFilter):
         else:
             self.observe_requests(data)
 
+    # ---- Calls
+
+    def start_reporting_calls(self) -> None:
+        self._awaiting_calls = ReplyQueue(self.command_timer.pending_count)
+
+    def report_request(self, request: RedisCommand, data: bytes, now: float) -> None:
+        if request.name:  # An empty line gets no reply.
+            name = _display_name(request.name.encode())
+            description = describe_command(name, data, in_transaction=self._transaction_failed is not None)
+            self._awaiting_calls.append(self.calls.begin(description, now, data))
+
     # ---- Fault injection
 
     def intercept_request(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
-        if request.name == "exec" and (exec_error := self._exec_error()):
+        if request.name == "exec" and (exec_error := self._exec_error(request)):
             self._transaction_failed = None
             self._queued_commands = []
             self._expected_replies.append(InjectedReply(exec_error, replaces_reply=True))
@@ -159,15 +173,17 @@ class RedisFilter(RequestResponseFilter):
         self.command_timer.on_request(_display_name(request.name.encode()))
         return b""
 
-    def _exec_error(self) -> bytes:
+    def _exec_error(self, request: RedisCommand) -> bytes:
         """Return the error with which EXEC must fail, or b"" if it may proceed.
 
         A real server checks the queued commands again at EXEC. Likewise, the active toxics can now reject the commands
-        that were queued before their faults started.
+        that were queued before their faults started. EXEC itself is rejected only if a fault selects it as a call.
         """
         if self._transaction_failed:
             return _EXECABORT_PREVIOUS_ERRORS
-        error = next(filter(None, map(self.injected_error, self._queued_commands)), None)
+        call = self.calls.current[UPSTREAM]
+        commands = [*self._queued_commands, request] if call is not None and call.selected_by else self._queued_commands
+        error = next(filter(None, map(self.injected_error, commands)), None)
         return b"" if error is None else _EXECABORT_PREFIX + error[1:]
 
     def _replace_fragment(self, injected_reply: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
@@ -184,11 +200,13 @@ class RedisFilter(RequestResponseFilter):
         return injected_reply.rewrite(reply)
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
-        self.pipeline.emit(DOWNSTREAM, None, b"".join(self._take_injected_replies()), now, out)
+        output: list[bytes] = []
+        self._add_injected_replies(output, now, out)
+        self.pipeline.emit(DOWNSTREAM, None, b"".join(output), now, out)
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
         # The output is collected so that replies that arrived together are sent together.
-        output = []
+        output: list[bytes] = []
         received_bytes = 0
         try:
             for fragment in self._reply_reader.feed(data):
@@ -196,23 +214,33 @@ class RedisFilter(RequestResponseFilter):
                 injected_reply = (
                     expected_reply if type(expected_reply) is InjectedReply and not fragment.is_push else None
                 )
-                output.append(
+                reply_data = (
                     fragment.data
                     if injected_reply is None
                     else self._replace_fragment(injected_reply, fragment.data, is_last=fragment.is_last)
                 )
+                self._add_output(output, reply_data, now, out, is_push=fragment.is_push)
                 received_bytes += len(fragment.data)
                 if fragment.is_last and not fragment.is_push:
-                    self._on_reply_complete(
-                        failed=fragment.is_error or (injected_reply is not None and injected_reply.rewrite is None)
-                    )
-                    output += self._take_injected_replies()
+                    failed = fragment.is_error or (injected_reply is not None and injected_reply.rewrite is None)
+                    self._on_reply_complete(failed=failed)
+                    self.calls.complete(self._awaiting_calls.pop(), now, failed=failed)
+                    self._add_injected_replies(output, now, out)
         finally:
             self.forward(DOWNSTREAM, b"".join(output), now, out, length=received_bytes)
 
-    def _take_injected_replies(self) -> list[bytes]:
-        """Remove and return the injected replies at the front of the queue that do not depend on a server reply."""
-        replies = []
+    def _add_output(
+        self, output: list[bytes], data: bytes, now: float, out: list[Command], *, is_push: bool = False
+    ) -> None:
+        """Collect a part of the next reply in `output`. If calls are reported, emit it at once, under its own call."""
+        if self.calls.is_active:
+            self.calls.current[DOWNSTREAM] = None if is_push else self._awaiting_calls.oldest()
+            self.pipeline.emit(DOWNSTREAM, None, data, now, out)
+        else:
+            output.append(data)
+
+    def _add_injected_replies(self, output: list[bytes], now: float, out: list[Command]) -> None:
+        """Output the injected replies at the front of the queue that do not depend on a server reply."""
         while (
             self._expected_replies
             and type(injected_reply := self._expected_replies[0]) is InjectedReply
@@ -220,8 +248,8 @@ class RedisFilter(RequestResponseFilter):
         ):
             self._expected_replies.popleft()
             self.command_timer.on_response(failed=True)
-            replies.append(injected_reply.data)
-        return replies
+            self._add_output(output, injected_reply.data, now, out)
+            self.calls.complete(self._awaiting_calls.pop(), now, failed=True)
 
     # ---- Connection state
 
@@ -235,11 +263,13 @@ class RedisFilter(RequestResponseFilter):
         if name in _UNPAIRED_REPLY_COMMANDS and (name != "client" or request.argument.lower() == "reply"):
             if name == "client":
                 raise ProtocolError
-            raise ProtocolError(_SUBSCRIBED_COUNTER)
+            raise ProtocolError(SUBSCRIBED_COUNTER)
         if name in _SUBSCRIPTION_COMMANDS:
             # A subscription breaks the pairing of replies with commands. In RESP2, published messages look like
             # replies. In RESP3, the command gets no regular reply.
-            raise ProtocolError(_SUBSCRIBED_COUNTER)
+            raise ProtocolError(SUBSCRIBED_COUNTER)
+        if name == "client" and request.argument.lower() == "setinfo":
+            self._record_client_library(request.options)
         if name == "multi":
             self._transaction_failed = False
         elif name in _TRANSACTION_END_COMMANDS:
@@ -258,6 +288,16 @@ class RedisFilter(RequestResponseFilter):
             self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
         elif name:  # An empty line gets no reply.
             self._expect_server_reply()
+
+    def _record_client_library(self, options: tuple[bytes, ...]) -> None:
+        """Record an attribute of CLIENT SETINFO. Clients send the name of the library and its version in any order."""
+        match options:
+            case (attribute, name) if attribute.lower() == b"lib-name":
+                self._library_name = name
+            case (attribute, version) if attribute.lower() == b"lib-ver":
+                self._library_version = version
+        if self._library_name:
+            self.calls.client_library = b" ".join(filter(None, (self._library_name, self._library_version)))
 
     def _expect_server_reply(self) -> None:
         """Record that one more reply is expected from the server."""

@@ -1,0 +1,11 @@
+"""Calls: the unit that the parameter `call` selects, and that a scan records.
+
+A *call* is one request together with its reply, in any protocol. Protocol filters report calls, and everything else is
+independent of the protocol. Calls are reported only while a fault on the connection selects or records them.
+
+- `call` defines the description that a filter supplies, and the state of a call in progress.
+- `tracker` is the interface for filters. Its docstring says what a new protocol has to do.
+- `selector` implements the parameter `call`.
+- `toxic` limits a fault that acts on bytes, such as `latency`, to the bytes of the selected calls.
+- `recorder` collects the trace of a proxy.
+"""

@@ -1,0 +1,79 @@
+"""The description of a call, and its state while it is in progress."""
+
+from __future__ import annotations
+
+import hashlib
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from raftchaos.model.scan.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.protocols.http1.parser import RequestHead
+
+if TYPE_CHECKING:
+    from raftchaos.proxy.engine.toxic import Toxic, TrafficFault
+
+_CONTENT_HASH_BYTES: Final = 16
+
+
+class CallDescription(NamedTuple):
+    """What a protocol filter knows about a call when its request begins. `raftchaos.model.scan.calls` has details."""
+
+    protocol: CallProtocol
+    name: str
+    kind: CallKind
+    is_idempotent: bool = False
+    in_transaction: bool = False
+    idempotency_key: bytes = b""
+    head: RequestHead | None = None
+    """The head of an HTTP request, which the parameter `match` may refer to."""
+
+
+class ActiveCall:
+    """A call on one connection. All times are CLOCK_BOOTTIME seconds."""
+
+    __slots__ = (
+        "affected_by",
+        "client_library",
+        "connection",
+        "content_hash",
+        "description",
+        "ended_at",
+        "has_failed",
+        "id",
+        "is_reply_complete",
+        "outcome",
+        "previous_name",
+        "rows_changed",
+        "selected_by",
+        "started_at",
+        "status",
+        "toxics",
+        "undelivered_bytes",
+    )
+
+    def __init__(
+        self, call_id: int, connection: int, description: CallDescription, previous_name: str, now: float
+    ) -> None:
+        self.id = call_id
+        self.connection = connection
+        self.description = description
+        self.previous_name = previous_name
+        self.client_library = b""
+        self.started_at = now
+        self.ended_at: float | None = None
+        self.outcome = CallOutcome.PENDING
+        self.content_hash = hashlib.blake2b(digest_size=_CONTENT_HASH_BYTES)
+        """The hash of the request so far. Filters leave out what differs in a repetition, such as a sequence number."""
+        self.is_reply_complete = False
+        """Whether the proxy has the whole reply. The client may not have it yet."""
+        self.undelivered_bytes = 0
+        """The number of bytes of the reply that faults are holding or have dropped."""
+        self.has_failed = False
+        """Whether the reply is an error."""
+        self.status: int | None = None
+        self.rows_changed: int | None = None
+        self.selected_by: list[TrafficFault] = []
+        """The faults whose parameter `call` selects this call."""
+        self.affected_by: list[TrafficFault] = []
+        """The faults that have acted on this call, with or without selecting it."""
+        self.toxics: dict[Toxic, Toxic] = {}
+        """For each `CallToxic` that has selected this call, the toxic that acts on the bytes of the call."""

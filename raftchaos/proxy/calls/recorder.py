@@ -1,0 +1,111 @@
+"""Records the trace of a proxy: its calls, without their content."""
+
+from __future__ import annotations
+
+import hmac
+import itertools
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.model.faults.proxy_base import ProxyParameters
+from raftchaos.model.scan.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
+from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+
+_DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
+_MAX_LIBRARY_BYTES: Final = 100
+_UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
+
+
+class _RecordingToxic(Toxic):
+    """Keeps a connection off the fast paths, on which calls are not reported. It does not change any traffic."""
+
+    __slots__ = ()
+
+    @property
+    def acts_on_bytes_only(self) -> bool:
+        return False
+
+
+class CallRecorder(TrafficFault):
+    """Records the calls through a proxy for as long as it is among the proxy's faults."""
+
+    def __init__(self, proxy: str, digest_key: bytes) -> None:
+        """Create a recorder for the proxy with this name.
+
+        Args:
+            digest_key: A secret that keeps readers of the trace from guessing a request by its digest.
+        """
+        super().__init__(ProxyParameters(), seed=0)
+        self._proxy = proxy
+        self._digest_key = digest_key
+        self._changed_calls: dict[ActiveCall, None] = {}  # An ordered set.
+        self._dropped_count = 0
+        self._protocol: CallProtocol | None = None
+        self._client_library = b""
+
+    @property
+    def needs_calls(self) -> bool:
+        return True
+
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
+        return _RecordingToxic()
+
+    def on_call_changed(self, call: ActiveCall) -> None:
+        description = call.description
+        # A connection that could not be parsed says less about the dependency than one that could.
+        if description.kind is not CallKind.CONNECT and self._protocol in (None, *_UNPARSED_PROTOCOLS):
+            self._protocol = description.protocol
+        self._client_library = call.client_library or self._client_library
+        if call in self._changed_calls or len(self._changed_calls) < limits.MAX_RECORDED_CALLS:
+            self._changed_calls[call] = None
+        else:
+            self._dropped_count += 1
+
+    def on_call_untracked(self) -> None:
+        self._dropped_count += 1
+
+    @property
+    def has_more(self) -> bool:
+        """Whether `take` would return any calls."""
+        return bool(self._changed_calls)
+
+    def take(self, max_calls: int = limits.MAX_RECORDED_CALLS) -> RecordedCalls:
+        """Return the calls that have started or changed since they were last taken, and at most `max_calls` of them."""
+        calls = list(itertools.islice(self._changed_calls, max_calls))
+        for call in calls:
+            del self._changed_calls[call]
+        dropped_count = self._dropped_count
+        self._dropped_count = 0
+        return RecordedCalls(tuple(map(self._snapshot, calls)), self._client(), dropped_count)
+
+    def _client(self) -> ProxyClient | None:
+        if self._protocol is None:
+            return None
+        library = self._client_library[:_MAX_LIBRARY_BYTES].decode("ascii", "ignore")
+        return ProxyClient(self._proxy, self._protocol, "".join(filter(str.isprintable, library)))
+
+    def _snapshot(self, call: ActiveCall) -> Call:
+        description = call.description
+        return Call(
+            id=call.id,
+            proxy=self._proxy,
+            connection=call.connection,
+            protocol=description.protocol,
+            name=description.name,
+            kind=description.kind,
+            started_at=call.started_at,
+            ended_at=call.ended_at,
+            outcome=call.outcome,
+            previous_name=call.previous_name,
+            status=call.status,
+            digest=self._digest(call.content_hash.digest()),
+            is_idempotent=description.is_idempotent,
+            idempotency_key_digest=self._digest(description.idempotency_key) if description.idempotency_key else "",
+            in_transaction=description.in_transaction,
+            rows_changed=call.rows_changed,
+            fault_ids=tuple(fault.trial_id for fault in call.affected_by if fault.trial_id),
+        )
+
+    def _digest(self, content: bytes) -> str:
+        return hmac.digest(self._digest_key, content, "sha256")[:_DIGEST_BYTES].hex()

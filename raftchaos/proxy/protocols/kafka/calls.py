@@ -1,0 +1,37 @@
+"""Describes Kafka requests as calls."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Final
+
+from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.protocols.kafka.codec import STRING, SchemaField
+from raftchaos.proxy.protocols.kafka.messages import RequestHeader, api_name
+from raftchaos.proxy.protocols.request_response import ProtocolError
+
+_KIND_BY_API: Final = {
+    **dict.fromkeys(("ApiVersions", "SaslHandshake", "SaslAuthenticate", "InitProducerId"), CallKind.HANDSHAKE),
+    **dict.fromkeys(("Produce", "OffsetCommit", "TxnOffsetCommit"), CallKind.WRITE),
+    **dict.fromkeys(("ListOffsets", "OffsetFetch"), CallKind.READ),
+    **dict.fromkeys(("Fetch", "JoinGroup", "SyncGroup"), CallKind.BLOCKING),
+    "EndTxn": CallKind.COMMIT,
+}
+_NO_PRODUCER_ID: Final = b"\xff" * 14
+"""The producer ID, epoch and base sequence of a record batch that the broker cannot deduplicate. All three are -1."""
+_CLIENT_SOFTWARE: Final = (SchemaField("name", STRING, since=3), SchemaField("version", STRING, since=3))
+
+
+def describe_request(header: RequestHeader, frame: bytes) -> CallDescription:
+    """Return the description of a request, given the start of its frame."""
+    name = api_name(header.key)
+    is_idempotent = name != "Produce" or _NO_PRODUCER_ID not in frame
+    return CallDescription(CallProtocol.KAFKA, name, _KIND_BY_API.get(name, CallKind.CONTROL), is_idempotent)
+
+
+def client_software(header: RequestHeader, frame: bytes) -> bytes:
+    """Return the name and version of the client from an ApiVersions request (KIP-511), or b"" if it has none."""
+    with contextlib.suppress(ProtocolError):  # The broker, not the proxy, rejects a malformed request.
+        return b" ".join(filter(None, header.read(frame, _CLIENT_SOFTWARE).fields.values()))
+    return b""

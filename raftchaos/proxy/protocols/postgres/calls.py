@@ -1,0 +1,221 @@
+"""Reports the calls of a PostgreSQL connection, and finds the reply to each of them.
+
+A call is the login, a Query message, or a Bind with its Execute. Preparing a statement is not a call, because drivers
+cache statements, and the calls of a request would then depend on the age of the connection.
+
+The server ends a Query with ReadyForQuery, and an Execute with CommandComplete. A Sync also gets ReadyForQuery, which
+counts as part of the reply to the statement before it: outside a transaction, only then is the statement committed.
+After an error, the server skips all messages up to the next Sync. See
+https://www.postgresql.org/docs/current/protocol-flow.html.
+
+UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos import limits
+from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.tracker import CallTracker
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.protocols.postgres.codec import BACKEND_TYPES, HEADER_BYTES, FrontendMessage, is_startup_message
+from raftchaos.proxy.protocols.request_response import ProtocolError
+from raftchaos.proxy.protocols.sql_calls import describe_statement
+
+_LOGIN: Final = CallDescription(CallProtocol.POSTGRESQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
+_READY_FOR_QUERY: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
+_READY_FOR_QUERY_BYTES: Final = HEADER_BYTES + 1
+_KEPT_MESSAGE_BYTES: Final = 64  # This is enough for the command tag and the transaction status.
+_CHANGED_ROWS: Final = re.compile(rb"(?:INSERT \d+|UPDATE|DELETE|MERGE) (\d{1,18})\0")
+_END_OF_EXECUTE: Final = (b"C", b"I", b"s", b"E")
+"""CommandComplete, EmptyQueryResponse, PortalSuspended and ErrorResponse."""
+_MAX_EXPECTED_REPLIES: Final = 16 * limits.MAX_OPEN_CALLS
+"""Parsing stops at this number of unanswered messages. Socket buffers fill up long before that."""
+
+
+@dataclass(slots=True)
+class _ExpectedReply:
+    call: ActiveCall | None
+    ends_with_ready: bool
+    """Whether the reply ends with ReadyForQuery. Otherwise, it is the reply to an Execute without a Sync."""
+
+
+class PostgresCalls:
+    """The calls of one connection, from the moment at which a fault needs them."""
+
+    __slots__ = (
+        "_awaits_execute",
+        "_calls",
+        "_expected_replies",
+        "_has_ended_copy",
+        "_in_transaction",
+        "_is_synchronized",
+        "_message",
+        "_remaining_bytes",
+    )
+
+    def __init__(self, calls: CallTracker, unanswered_count: int, *, in_transaction: bool) -> None:
+        """Start reporting on a connection that still awaits `unanswered_count` ReadyForQuery messages."""
+        self._calls = calls
+        self._expected_replies = deque(_ExpectedReply(None, True) for _ in range(unanswered_count))
+        self._in_transaction = in_transaction
+        self._awaits_execute = False  # Whether the latest Bind has no Execute yet.
+        self._has_ended_copy = False  # Whether the client has just finished the data of a COPY.
+        self._is_synchronized = not unanswered_count  # Whether the boundaries of the server's messages are known.
+        self._message = b""  # The start of the server's current message. Until synchronized, its latest bytes.
+        self._remaining_bytes = 0  # The number of bytes of that message that are still to come after its header.
+
+    # ---- Requests
+
+    def on_message(
+        self, message: FrontendMessage, data: bytes, statements: Mapping[bytes, tuple[bytes, str]], now: float
+    ) -> None:
+        """Handle the start of a message from the client.
+
+        Args:
+            data: The bytes of the message that have arrived so far.
+            statements: The SQL text and the operation name of each prepared statement.
+
+        Raises:
+            ProtocolError: Too many messages are unanswered.
+        """
+        if len(self._expected_replies) >= _MAX_EXPECTED_REPLIES:
+            raise ProtocolError
+        kind = message.kind
+        if is_startup_message(message):
+            call = self._calls.begin(_LOGIN, now, data)
+            self._expected_replies.append(_ExpectedReply(call, True))
+            self._calls.current[DOWNSTREAM] = call  # A fault may reject the login before the server has replied.
+        elif kind == b"Q":
+            self._begin_statement(message.body.partition(b"\0")[0], data, now, ends_with_ready=True)
+        elif kind == b"B":
+            _, _, after_portal = data[HEADER_BYTES:].partition(b"\0")
+            statement, _, parameters = after_portal.partition(b"\0")
+            sql = statements[statement][0] if statement in statements else None
+            self._begin_statement(sql, (sql or b"") + parameters, now, ends_with_ready=False)
+        elif kind == b"E":
+            if not self._awaits_execute:  # The client fetches more rows from a portal.
+                self._expect_untracked_reply(ends_with_ready=False)
+            self._awaits_execute = False
+        elif kind == b"S":
+            self._on_sync()
+        elif kind == b"F":  # FunctionCall
+            self._expect_untracked_reply(ends_with_ready=True)
+        elif kind in (b"P", b"C", b"X"):  # Parse, Close and Terminate belong to no call.
+            self._calls.current[UPSTREAM] = None
+        self._has_ended_copy = kind in (b"c", b"f")  # CopyDone or CopyFail
+
+    def _begin_statement(self, sql: bytes | None, content: bytes, now: float, *, ends_with_ready: bool) -> None:
+        description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=self._in_transaction)
+        # In a pipeline, the next statement is sent before the server reports the new transaction status.
+        if description.kind in (CallKind.BEGIN, CallKind.COMMIT, CallKind.ROLLBACK):
+            self._in_transaction = description.kind is CallKind.BEGIN
+        self._expected_replies.append(_ExpectedReply(self._calls.begin(description, now, content), ends_with_ready))
+        self._awaits_execute = not ends_with_ready
+
+    def _expect_untracked_reply(self, *, ends_with_ready: bool) -> None:
+        self._calls.current[UPSTREAM] = None
+        self._expected_replies.append(_ExpectedReply(None, ends_with_ready))
+
+    def _on_sync(self) -> None:
+        self._awaits_execute = False
+        if self._expected_replies and not self._expected_replies[-1].ends_with_ready:
+            self._expected_replies[-1].ends_with_ready = True
+        # The server ignores the Sync that a client sends before the data of a COPY, so the one after it adds no reply.
+        elif not (self._has_ended_copy and self._expected_replies):
+            self._expect_untracked_reply(ends_with_ready=True)
+
+    # ---- Replies
+
+    def split_replies(self, data: bytes, now: float) -> Iterator[bytes]:
+        """Yield the server's data in pieces that each belong to one call, which is current while the piece is used."""
+        start = 0
+        offset = 0
+        while offset < len(data):
+            offset, message = (
+                self._read_message(data, offset) if self._is_synchronized else self._find_ready(data, offset)
+            )
+            if message and self._ends_reply(message):
+                self._set_current_call()
+                yield data[start:offset]
+                start = offset
+                self._end_reply(message, now)
+        if start < len(data):
+            self._set_current_call()
+            yield data[start:]
+
+    def _set_current_call(self) -> None:
+        self._calls.current[DOWNSTREAM] = self._expected_replies[0].call if self._expected_replies else None
+
+    def _find_ready(self, data: bytes, offset: int) -> tuple[int, bytes]:
+        """Like `_read_message`, but search for ReadyForQuery because the message boundaries are unknown."""
+        searched_data = self._message + data[offset:]
+        match = _READY_FOR_QUERY.search(searched_data)
+        if match is None:
+            self._message = searched_data[-_READY_FOR_QUERY_BYTES:]
+            return len(data), b""
+        end = offset + match.end() - len(self._message)
+        self._message = b""
+        self._is_synchronized = True
+        return end, match[0]
+
+    def _read_message(self, data: bytes, offset: int) -> tuple[int, bytes]:
+        """Consume one message. Return the new offset, and the start of the message or b"" if it is incomplete."""
+        if len(self._message) < HEADER_BYTES:
+            header_part = data[offset : offset + HEADER_BYTES - len(self._message)]
+            self._message += header_part
+            offset += len(header_part)
+            if len(self._message) < HEADER_BYTES:
+                return offset, b""
+            self._remaining_bytes = 1 + int.from_bytes(self._message[1:]) - HEADER_BYTES
+            if self._message[0] not in BACKEND_TYPES or self._remaining_bytes < 0:
+                self._is_synchronized = False
+                return offset, b""
+        end = min(len(data), offset + self._remaining_bytes)
+        self._message += data[offset : min(end, offset + _KEPT_MESSAGE_BYTES - len(self._message))]
+        self._remaining_bytes -= end - offset
+        if self._remaining_bytes:
+            return end, b""
+        message = self._message
+        self._message = b""
+        return end, message
+
+    def _ends_reply(self, message: bytes) -> bool:
+        """Record what a message says about the oldest call, and return whether it is the last one of that reply."""
+        if not self._expected_replies:
+            return False
+        reply = self._expected_replies[0]
+        kind = message[:1]
+        if reply.call is not None and kind == b"E":
+            reply.call.has_failed = True
+        elif reply.call is not None and kind == b"C" and (changed_rows := _CHANGED_ROWS.match(message, HEADER_BYTES)):
+            reply.call.rows_changed = int(changed_rows[1])
+        return kind == b"Z" or (kind in _END_OF_EXECUTE and not reply.ends_with_ready)
+
+    def _end_reply(self, message: bytes, now: float) -> None:
+        reply = self._expected_replies.popleft()
+        if message[:1] != b"Z":
+            self._calls.complete(reply.call, now)
+            if message[:1] == b"E":
+                self._fail_skipped_calls()
+            return
+        self._calls.complete(reply.call, now, failed=not reply.ends_with_ready)
+        while not reply.ends_with_ready and self._expected_replies:
+            reply = self._expected_replies.popleft()
+            self._calls.complete(reply.call, now, failed=True)
+        if not self._expected_replies:
+            self._in_transaction = message[-1:] != b"I"
+
+    def _fail_skipped_calls(self) -> None:
+        """Mark the calls up to the next Sync as failed, because the server skips them after an error."""
+        for reply in self._expected_replies:
+            if reply.call is not None:
+                reply.call.has_failed = True
+            if reply.ends_with_ready:
+                return

@@ -1,0 +1,66 @@
+"""Classifies Redis commands, and describes them as calls. See https://redis.io/docs/latest/commands/."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
+
+
+def command_set(text: str) -> frozenset[str]:
+    """Return the set of the command names in a text, which are separated by spaces."""
+    return frozenset(text.split())
+
+
+WRITE_COMMANDS: Final = command_set(
+    "append bitfield bitop blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin copy decr decrby del expire"
+    " expireat flushall flushdb geoadd georadius georadiusbymember geosearchstore getdel getex getset hdel hincrby"
+    " hincrbyfloat hmset hset hsetnx incr incrby incrbyfloat linsert lmove lmpop lpop lpush lpushx lrem lset ltrim"
+    " migrate move mset msetnx persist pexpire pexpireat pfadd pfmerge psetex rename renamenx restore rpop rpoplpush"
+    " rpush rpushx sadd sdiffstore set setbit setex setnx setrange sinterstore smove sort spop srem sunionstore swapdb"
+    " unlink xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zadd zdiffstore zincrby zinterstore zmpop"
+    " zpopmax zpopmin zrangestore zrem zremrangebylex zremrangebyrank zremrangebyscore zunionstore"
+    " pfdebug restore-asking hexpire hexpireat hpexpire hpexpireat hpersist hgetdel hgetex hsetex"
+)
+_NON_IDEMPOTENT_WRITES: Final = command_set(
+    "append bitfield decr decrby getdel hgetdel hincrby hincrbyfloat incr incrby incrbyfloat linsert lmove lmpop lpop"
+    " lpush lpushx lrem ltrim publish rpop rpoplpush rpush rpushx spop spublish swapdb xadd xreadgroup zincrby zmpop"
+    " zpopmax zpopmin"
+)
+_READ_COMMANDS: Final = command_set(
+    "bitcount bitfield_ro bitpos dbsize dump eval_ro evalsha_ro exists expiretime fcall_ro geodist geohash geopos"
+    " geosearch get getbit getrange hexists hget hgetall hkeys hlen hmget hrandfield hscan hstrlen httl hvals keys"
+    " lindex llen lpos lrange mget pexpiretime pfcount pttl randomkey scan scard sdiff sinter sintercard sismember"
+    " smembers smismember sort_ro srandmember sscan strlen sunion touch ttl type xinfo xlen xpending xrange xread"
+    " xrevrange zcard zcount zdiff zinter zlexcount zmscore zrandmember zrange zrangebylex zrangebyscore zrank"
+    " zrevrange zrevrangebylex zrevrangebyscore zrevrank zscan zscore zunion"
+)
+_BLOCKING_COMMANDS: Final = command_set(
+    "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin monitor psubscribe ssubscribe subscribe wait waitaof"
+)
+_KIND_BY_COMMAND: Final = {
+    **dict.fromkeys(_READ_COMMANDS, CallKind.READ),
+    **dict.fromkeys(WRITE_COMMANDS | _NON_IDEMPOTENT_WRITES, CallKind.WRITE),
+    **dict.fromkeys(_BLOCKING_COMMANDS, CallKind.BLOCKING),
+    **dict.fromkeys(command_set("auth client hello readonly readwrite select"), CallKind.HANDSHAKE),
+    **dict.fromkeys(
+        command_set("asking cluster command config echo info ping quit reset role script sentinel time unwatch watch"),
+        CallKind.CONTROL,
+    ),
+    "multi": CallKind.BEGIN,
+    "exec": CallKind.COMMIT,
+    "discard": CallKind.ROLLBACK,
+}
+_BLOCK_OPTION: Final = re.compile(rb"\r\nblock\r\n", re.IGNORECASE)
+
+
+def describe_command(name: str, data: bytes, *, in_transaction: bool) -> CallDescription:
+    """Return the description of a command, given its name as it appears in statistics and its first bytes."""
+    command = name.lower()
+    kind = _KIND_BY_COMMAND.get(command, CallKind.UNKNOWN)
+    if command in ("xread", "xreadgroup") and _BLOCK_OPTION.search(data):
+        kind = CallKind.BLOCKING
+    may_accumulate = kind in (CallKind.UNKNOWN, CallKind.COMMIT, CallKind.BLOCKING) or command in _NON_IDEMPOTENT_WRITES
+    return CallDescription(CallProtocol.REDIS, name, kind, not may_accumulate, in_transaction)

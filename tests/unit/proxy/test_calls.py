@@ -1,0 +1,467 @@
+"""Tests of the parameter `call` and of the trace, which share one notion of a call in every protocol."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass
+
+import pytest
+
+from raftchaos import limits
+from raftchaos.errors import RaftchaosError
+from raftchaos.model.faults.proxy import PROXY_FAULTS
+from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
+from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.protocols.http2 import codec as http2
+from raftchaos.proxy.protocols.http_calls import http_call_name
+from raftchaos.proxy.protocols.sql_calls import describe_statement
+from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
+from tests.support.proxy.engine_driver import EngineDriver, fault
+
+HTTP_OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
+INSERTED = postgresql_message(b"C", b"INSERT 0 1\0")
+SYNC = postgresql_message(b"S")
+
+
+def redis_command(*words: bytes) -> bytes:
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+def http_request(line: str, *headers: str, body: bytes = b"") -> bytes:
+    return "\r\n".join([f"{line} HTTP/1.1", f"Content-Length: {len(body)}", *headers, "", ""]).encode() + body
+
+
+def prepare(sql: bytes, name: bytes = b"") -> bytes:
+    return postgresql_message(b"P", name + b"\0" + sql + b"\0\0\0")
+
+
+def execute(name: bytes = b"") -> bytes:
+    return postgresql_message(b"B", b"\0" + name + b"\0" + bytes(6)) + postgresql_message(b"E", bytes(5))
+
+
+def mysql_packet(payload: bytes, sequence_id: int = 0) -> bytes:
+    return len(payload).to_bytes(3, "little") + bytes([sequence_id]) + payload
+
+
+def kafka_frame(content: bytes) -> bytes:
+    return len(content).to_bytes(4) + content
+
+
+def tls_record(record_type: int, content: bytes) -> bytes:
+    return bytes([record_type, 3, 3]) + len(content).to_bytes(2) + content
+
+
+def grpc_request(stream_id: int) -> bytes:
+    fields = [(b":method", b"POST"), (b":path", b"/shop.Orders/CreateOrder"), (b"content-type", b"application/grpc")]
+    return http2.encode_header_block(stream_id, fields) + http2.encode_data_frames(stream_id, bytes(5), end=True)
+
+
+def grpc_reply(stream_id: int) -> bytes:
+    return http2.encode_header_block(stream_id, [(b":status", b"200"), (b"grpc-status", b"0")], end=True)
+
+
+@dataclass
+class Conversation:
+    """The opening of a connection, and then the same call three times."""
+
+    protocol: CallProtocol
+    name: str
+    opening: list[tuple[int, bytes]]
+    requests: list[bytes]
+    replies: list[bytes]
+
+    def connect(self, *faults: TrafficFault) -> EngineDriver:
+        """Return a connection that was opened before the faults were injected."""
+        driver = EngineDriver()
+        for direction, data in self.opening:
+            driver.data(direction, data)
+        driver.set_faults(*faults)
+        driver.sent = [b"", b""]
+        return driver
+
+    def call(self, driver: EngineDriver, index: int) -> None:
+        """Send a request, and its reply if the request has reached the server."""
+        driver.client(self.requests[index])
+        if driver.over is None and driver.sent[UPSTREAM].endswith(self.requests[index]):
+            driver.service(self.replies[index])
+
+
+MYSQL_OK = b"\0\1\0\2\0\0\0"
+CONVERSATIONS = [
+    Conversation(
+        CallProtocol.HTTP,
+        "POST /users/*/charges",
+        [(UPSTREAM, http_request("GET /")), (DOWNSTREAM, HTTP_OK)],
+        [http_request("POST /users/42/charges?key=secret", body=b"secret")] * 3,
+        [HTTP_OK] * 3,
+    ),
+    Conversation(
+        CallProtocol.GRPC,
+        "shop.Orders/CreateOrder",
+        [(UPSTREAM, http2.PREFACE + http2.encode_frame(http2.SETTINGS, 0, 0, b""))],
+        [grpc_request(stream_id) for stream_id in (1, 3, 5)],
+        [grpc_reply(stream_id) for stream_id in (1, 3, 5)],
+    ),
+    Conversation(
+        CallProtocol.REDIS,
+        "INCR",
+        [(UPSTREAM, redis_command(b"PING")), (DOWNSTREAM, b"+PONG\r\n")],
+        [redis_command(b"incr", b"secret")] * 3,
+        [b":1\r\n"] * 3,
+    ),
+    Conversation(
+        CallProtocol.POSTGRESQL,
+        "INSERT orders",
+        [
+            (UPSTREAM, STARTUP_MESSAGE),
+            (DOWNSTREAM, postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY),
+            (UPSTREAM, prepare(b"insert into orders values ('secret')", b"s1") + SYNC),
+            (DOWNSTREAM, postgresql_message(b"1") + READY_FOR_QUERY),
+        ],
+        [execute(b"s1") + SYNC] * 3,
+        [postgresql_message(b"2") + INSERTED + READY_FOR_QUERY] * 3,
+    ),
+    Conversation(
+        CallProtocol.MYSQL,
+        "INSERT orders",
+        [
+            (DOWNSTREAM, mysql_packet(b"\x0a10.11.0\0" + bytes(40))),
+            (UPSTREAM, mysql_packet(bytes(40), 1)),
+            (DOWNSTREAM, mysql_packet(MYSQL_OK, 2)),
+        ],
+        [mysql_packet(b"\3insert into orders values ('secret')")] * 3,
+        [mysql_packet(MYSQL_OK, 1)] * 3,
+    ),
+    Conversation(
+        CallProtocol.KAFKA,
+        "EndTxn",
+        [(UPSTREAM, kafka_frame(b"\0\x12\0\0\0\0\0\0\0\1c")), (DOWNSTREAM, kafka_frame(bytes(10)))],
+        [kafka_frame(b"\0\x1a\0\0" + number.to_bytes(4) + b"\0\1csecret") for number in (1, 2, 3)],
+        [kafka_frame(number.to_bytes(4) + bytes(6)) for number in (1, 2, 3)],
+    ),
+    Conversation(
+        CallProtocol.TCP,
+        "exchange",
+        [(UPSTREAM, b"\x80hello"), (DOWNSTREAM, b"\x81hello")],
+        [b"\x80secret"] * 3,
+        [b"\x81done"] * 3,
+    ),
+    Conversation(
+        CallProtocol.TLS,
+        "exchange",
+        [(UPSTREAM, tls_record(22, b"\1" + bytes(50))), (DOWNSTREAM, tls_record(22, b"\2" + bytes(50)))],
+        [tls_record(23, b"secret" * 9)] * 3,
+        [tls_record(23, bytes(30))] * 3,
+    ),
+]
+HTTP, GRPC, REDIS, POSTGRESQL, MYSQL, KAFKA, TCP, TLS = CONVERSATIONS
+every_protocol = pytest.mark.parametrize("conversation", CONVERSATIONS, ids=lambda conversation: conversation.protocol)
+
+
+@pytest.fixture
+def recorder() -> CallRecorder:
+    return CallRecorder("p", b"key")
+
+
+def trial_fault(kind: str, **parameters: object) -> TrafficFault:
+    created_fault = fault(kind, **parameters)
+    created_fault.trial_id = kind
+    return created_fault
+
+
+def trace(recorder: CallRecorder) -> list[Call]:
+    return sorted(recorder.take().calls, key=lambda call: call.id)
+
+
+def outcomes(recorder: CallRecorder) -> list[tuple[CallOutcome, tuple[str, ...]]]:
+    return [(call.outcome, call.fault_ids) for call in trace(recorder)]
+
+
+@every_protocol
+def test_the_trace_has_each_call_but_no_content(conversation: Conversation, recorder: CallRecorder) -> None:
+    driver = conversation.connect(recorder)
+    for index in range(3):
+        conversation.call(driver, index)
+    recorded = recorder.take()
+    assert [(call.protocol, call.name, call.outcome) for call in recorded.calls] == [
+        (conversation.protocol, conversation.name, CallOutcome.ANSWERED)
+    ] * 3
+    assert len({call.digest for call in recorded.calls}) == 1
+    assert "secret" not in repr(recorded)
+    assert driver.sent == [b"".join(conversation.requests), b"".join(conversation.replies)]
+    driver.set_faults()
+    assert driver.engine.is_passive
+
+
+@every_protocol
+def test_a_reset_comes_before_the_server_sees_the_call(conversation: Conversation, recorder: CallRecorder) -> None:
+    reset = trial_fault("reset_peer", call={"name": conversation.name, "number": 2})
+    driver = conversation.connect(recorder, reset)
+    conversation.call(driver, 0)
+    conversation.call(driver, 1)
+    assert driver.over is Reset
+    assert driver.sent == [conversation.requests[0], conversation.replies[0]]
+    assert outcomes(recorder) == [(CallOutcome.ANSWERED, ()), (CallOutcome.CONNECTION_LOST, ("reset_peer",))]
+    assert Coverage.from_effect(reset.effect.report()) == Coverage(1, 1, ())
+
+
+@every_protocol
+@pytest.mark.parametrize("ending", ["reset", "close", "silent"])
+def test_a_lost_reply_never_arrives(conversation: Conversation, ending: str, recorder: CallRecorder) -> None:
+    driver = conversation.connect(recorder, trial_fault("lose_reply", ending=ending, call={"number": 2}))
+    conversation.call(driver, 0)
+    conversation.call(driver, 1)
+    driver.advance(0.5)
+    assert driver.over is {"reset": Reset, "close": Close, "silent": None}[ending]
+    driver.set_faults(recorder)
+    assert driver.over is not None
+    assert driver.sent == [b"".join(conversation.requests[:2]), conversation.replies[0]]
+    assert outcomes(recorder) == [(CallOutcome.ANSWERED, ()), (CallOutcome.CONNECTION_LOST, ("lose_reply",))]
+
+
+@every_protocol
+def test_a_blackhole_holds_a_call_until_the_revert(conversation: Conversation, recorder: CallRecorder) -> None:
+    blackhole = trial_fault("blackhole", call={"count": 1})
+    held, other = conversation.connect(recorder, blackhole), conversation.connect(recorder, blackhole)
+    conversation.call(held, 0)
+    conversation.call(other, 0)
+    held.advance(60)
+    assert outcomes(recorder) == [(CallOutcome.PENDING, ("blackhole",)), (CallOutcome.ANSWERED, ())]
+    assert not held.sent[DOWNSTREAM]
+    held.set_faults(recorder)
+    [call] = trace(recorder)
+    assert (call.outcome, call.ended_at) == (CallOutcome.ANSWERED, call.started_at + 60)
+    assert held.sent[DOWNSTREAM] == conversation.replies[0]
+
+
+@every_protocol
+def test_a_client_that_gives_up_is_recorded(conversation: Conversation, recorder: CallRecorder) -> None:
+    driver = conversation.connect(recorder, trial_fault("blackhole"))
+    conversation.call(driver, 0)
+    driver.advance(2)
+    driver.eof(UPSTREAM)
+    [call] = trace(recorder)
+    assert (call.outcome, call.ended_at, call.fault_ids) == (CallOutcome.CLIENT_CLOSED, driver.now, ("blackhole",))
+
+
+@every_protocol
+def test_latency_delays_each_call_once(conversation: Conversation) -> None:
+    latency = fault("latency", latencyMs=1000, call={})
+    driver = conversation.connect(latency)
+    for request, reply in zip(conversation.requests, conversation.replies, strict=True):
+        driver.client(request)
+        driver.service(reply[:-1])
+        driver.service(reply[-1:])
+        driver.advance(0.5)
+        assert not driver.sent[DOWNSTREAM]
+        driver.advance(0.5)
+        assert driver.sent[DOWNSTREAM] == reply
+        driver.sent = [b"", b""]
+    effect = latency.effect.report()
+    assert (effect["touched"], effect["delayedMs"]) == (3, 3000)
+
+
+@pytest.mark.parametrize("conversation", [HTTP, GRPC, REDIS, POSTGRESQL, KAFKA], ids=lambda item: item.protocol)
+@pytest.mark.parametrize("seed", range(5))
+def test_pipelined_calls_are_told_apart_in_any_chunking(
+    conversation: Conversation, seed: int, recorder: CallRecorder
+) -> None:
+    """The first call is still unanswered when the fault begins."""
+    rng = random.Random(seed)
+    driver = conversation.connect()
+    driver.client(conversation.requests[0])
+    driver.set_faults(recorder, trial_fault("lose_reply", call={"number": 2}))
+    for direction, data in enumerate([b"".join(conversation.requests[1:]), b"".join(conversation.replies)]):
+        offset = 0
+        while offset < len(data):
+            size = rng.choice([1, 7, 200])
+            driver.data(direction, data[offset : offset + size])
+            offset += size
+    assert driver.over is Reset
+    assert driver.sent[DOWNSTREAM] == b"".join(conversation.replies[:2])
+    assert outcomes(recorder) == [(CallOutcome.ANSWERED, ()), (CallOutcome.CONNECTION_LOST, ("lose_reply",))]
+
+
+def test_each_statement_before_a_sync_is_a_call(recorder: CallRecorder) -> None:
+    driver = POSTGRESQL.connect(recorder)
+    driver.client(prepare(b"BEGIN") + execute() + execute(b"s1") * 3 + SYNC)
+    error = postgresql_message(b"E", b"SERROR\0VERROR\0C23505\0\0")
+    driver.service(postgresql_message(b"C", b"BEGIN\0") + INSERTED + error + b"Z\0\0\0\5E")
+    assert [(call.name, call.outcome, call.in_transaction, call.rows_changed) for call in trace(recorder)] == [
+        ("BEGIN", CallOutcome.ANSWERED, False, None),
+        ("INSERT orders", CallOutcome.ANSWERED, True, 1),
+        ("INSERT orders", CallOutcome.ERROR, True, None),
+        ("INSERT orders", CallOutcome.ERROR, True, None),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("conversation", "kind"), [(HTTP, "http_error"), (HTTP, "http_abort"), (GRPC, "grpc"), (REDIS, "redis_error")]
+)
+def test_faults_on_messages_affect_only_the_selected_call(
+    conversation: Conversation, kind: str, recorder: CallRecorder
+) -> None:
+    parameters = {"afterBytes": 1} if kind == "http_abort" else {}
+    error = trial_fault(kind, **parameters, call={"name": conversation.name, "number": 2, "count": 1})
+    for _ in range(3):
+        conversation.call(conversation.connect(recorder, error), 0)
+    assert [call.fault_ids for call in trace(recorder)] == [(), (kind,), ()]
+    coverage = Coverage.from_effect(error.effect.report())
+    assert coverage.affected == 1
+    assert coverage.not_matched >= 2
+    assert not coverage.could_not_be_affected
+
+
+def test_after_names_the_previous_call_even_from_before_the_fault() -> None:
+    driver = REDIS.connect(fault("redis_error", error="readonly", call={"name": "get", "after": "PING"}))
+    driver.client(redis_command(b"GET", b"a") + redis_command(b"GET", b"b"))
+    assert driver.sent[UPSTREAM] == redis_command(b"GET", b"b")
+    assert driver.sent[DOWNSTREAM].startswith(b"-READONLY")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "expected"), [("GET /users/*", [True, False]), ("get /users*", [True, True]), ("* /a", [False, False])]
+)
+def test_a_wildcard_that_is_a_path_segment_matches_one_segment(pattern: str, expected: list[bool]) -> None:
+    reset = fault("reset_peer", call={"name": pattern})
+    drivers = [EngineDriver([reset]), EngineDriver([reset])]
+    drivers[0].client(http_request("GET /users/1"))
+    drivers[1].client(http_request("GET /users/1/orders"))
+    assert [driver.over is Reset for driver in drivers] == expected
+
+
+@pytest.mark.parametrize(
+    ("kind", "call"), [("connection_refused", {}), ("reset_peer", {"name": "connect"})], ids=["refused", "reset"]
+)
+def test_new_connections_can_be_counted(kind: str, call: dict[str, object], recorder: CallRecorder) -> None:
+    refusal = trial_fault(kind, call={**call, "number": 2, "count": 2})
+    assert REDIS.connect(refusal).over is None
+    assert [EngineDriver([recorder, refusal]).over for _ in range(4)] == [None, Reset, Reset, None]
+    assert [(call.kind, bool(call.fault_ids)) for call in trace(recorder)] == [
+        (CallKind.CONNECT, is_affected) for is_affected in (False, True, True, False)
+    ]
+
+
+@pytest.mark.parametrize("kind", PROXY_FAULTS)
+def test_no_fault_affects_calls_that_it_does_not_select(kind: str) -> None:
+    if kind in ("connection_limit", "connection_refused", "slow_close", "tls_handshake", "websocket"):
+        with pytest.raises(RaftchaosError, match="call"):
+            fault(kind, call={"name": "NEVER"})
+        return
+    unused_fault = fault(kind, call={"name": "NEVER"})
+    for conversation in CONVERSATIONS:
+        driver = conversation.connect(unused_fault)
+        conversation.call(driver, 0)
+        assert driver.sent == [conversation.requests[0], conversation.replies[0]]
+    assert unused_fault.effect.report()["touched"] == 0
+
+
+def test_a_named_call_may_be_hidden_by_tls() -> None:
+    reset = fault("reset_peer", call={"name": "COMMIT"})
+    TLS.call(TLS.connect(reset), 0)
+    assert Coverage.from_effect(reset.effect.report()) == Coverage(0, 0, (Miss(MissCause.TLS, 1),))
+
+
+def test_the_tls_handshake_and_the_closing_alert_are_no_requests(recorder: CallRecorder) -> None:
+    driver = EngineDriver([recorder])
+    for direction, data in TLS.opening:
+        driver.data(direction, data)
+    driver.client(tls_record(20, b"\1") + tls_record(23, bytes(69)))
+    TLS.call(driver, 0)
+    driver.client(tls_record(23, bytes(19)))
+    assert [call.name for call in trace(recorder)] == ["connect", "handshake", "exchange"]
+
+
+def test_an_upload_gets_its_interim_response_before_the_reply_is_lost() -> None:
+    driver = HTTP.connect(fault("lose_reply"))
+    driver.client(http_request("PUT /file", "Expect: 100-continue", body=b"x")[:-1])
+    driver.service(b"HTTP/1.1 100 Continue\r\n\r\n")
+    driver.client(b"x")
+    driver.service(HTTP_OK)
+    assert (driver.over, driver.sent[DOWNSTREAM]) == (Reset, b"HTTP/1.1 100 Continue\r\n\r\n")
+
+
+def test_half_open_silences_only_connections_that_were_open() -> None:
+    half_open = fault("half_open")
+    used, idle, new = REDIS.connect(half_open), REDIS.connect(half_open), EngineDriver([half_open])
+    REDIS.call(used, 0)
+    REDIS.call(new, 0)
+    used.advance(600)
+    assert (used.over, new.sent[DOWNSTREAM]) == (None, REDIS.replies[0])
+    for driver in (used, idle, new):
+        driver.set_faults()
+    assert [driver.over for driver in (used, idle, new)] == [Reset, None, None]
+    assert used.sent == [b"", b""]
+    assert half_open.effect.report()["touched"] == 1
+
+
+def test_digests_tell_requests_and_idempotency_keys_apart(recorder: CallRecorder) -> None:
+    driver = HTTP.connect(recorder)
+    for key, body in [("a", b"1"), ("a", b"2"), ("b", b"1")]:
+        driver.client(http_request("POST /charges", f"Idempotency-Key: {key}", "User-Agent: shop/1.0", body=body))
+    recorded = recorder.take()
+    first, second, third = recorded.calls
+    assert first.digest == third.digest != second.digest
+    assert first.idempotency_key_digest == second.idempotency_key_digest != third.idempotency_key_digest
+    assert recorded.client is not None
+    assert recorded.client.library == "shop/1.0"
+
+
+def test_the_client_library_is_known_from_before_the_recording(recorder: CallRecorder) -> None:
+    driver = REDIS.connect()
+    for attribute, value in [(b"LIB-NAME", b"redis-py"), (b"LIB-VER", b"5.0.1")]:
+        driver.client(redis_command(b"CLIENT", b"SETINFO", attribute, value))
+        driver.service(b"+OK\r\n")
+    driver.set_faults(recorder)
+    REDIS.call(driver, 0)
+    client = recorder.take().client
+    assert client is not None
+    assert (client.protocol, client.library) == (CallProtocol.REDIS, "redis-py 5.0.1")
+
+
+@pytest.mark.parametrize("limit", ["MAX_OPEN_CALLS", "MAX_RECORDED_CALLS"])
+def test_overflow_is_reported(limit: str, recorder: CallRecorder, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, limit, 2)
+    driver = REDIS.connect(recorder)
+    driver.client(b"".join(REDIS.requests))
+    driver.service(b"".join(REDIS.replies))
+    recorded = recorder.take()
+    assert [call.outcome for call in recorded.calls] == [CallOutcome.ANSWERED] * 2
+    assert recorded.dropped_calls > 0
+    assert driver.sent[DOWNSTREAM] == b"".join(REDIS.replies)
+
+
+@pytest.mark.parametrize(
+    ("sql", "name", "kind", "is_idempotent"),
+    [
+        (b"select * from users where id = 1 for update", "SELECT users", CallKind.READ, True),
+        (b"SELECT 1", "SELECT", CallKind.CONTROL, True),
+        (b"-- ping", "other", CallKind.CONTROL, True),
+        (b"insert into orders values ('on conflict')", "INSERT orders", CallKind.WRITE, False),
+        (b"insert into orders values ($1) on conflict do nothing", "INSERT orders", CallKind.WRITE, True),
+        (b"update stock set seen = now() - $1", "UPDATE stock", CallKind.WRITE, True),
+        (b'UPDATE "stock" SET "n" = ("stock"."n" - 1)', "UPDATE stock", CallKind.WRITE, False),
+        (
+            b"with new as (insert into orders values (1) returning id) select id from new",
+            "SELECT new",
+            CallKind.WRITE,
+            False,
+        ),
+        (b"ROLLBACK TO SAVEPOINT a", "ROLLBACK", CallKind.CONTROL, True),
+        (b"START TRANSACTION", "START", CallKind.BEGIN, True),
+    ],
+)
+def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_idempotent: bool) -> None:
+    description = describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=False)
+    assert (description.name, description.kind, description.is_idempotent) == (name, kind, is_idempotent)
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [("/v1/charges/ch_3a", "/v1/charges/*"), ("/users/a@example.com/", "/users/*/"), ("/bot1:AAb/send", "/*/send")],
+)
+def test_http_names_have_no_values(path: str, expected: str) -> None:
+    assert http_call_name("GET", path) == f"GET {expected}"
