@@ -44,7 +44,7 @@ class _Launch:
 
 
 class HeldCalls:
-    """One round of overlapping trials."""
+    """A round of overlapping trials."""
 
     def __init__(self, requests: Mapping[str, ScanRequest], tracer: Tracer, sends: Sends, knowledge: Knowledge) -> None:
         self._requests = requests

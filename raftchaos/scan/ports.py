@@ -1,4 +1,4 @@
-"""What the scan runner needs from the requests that it sends, and from the service that it scans."""
+"""The interfaces of the requests that a scan sends, and of the service that it scans."""
 
 from __future__ import annotations
 

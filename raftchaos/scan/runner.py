@@ -37,7 +37,7 @@ _LATE_EXIT_SECONDS: Final = 1.5
 
 
 class Scanner:
-    """One scan of a service.
+    """A scan of a service.
 
     Args:
         session: The task on the peer that injects the faults. The caller finishes it.

@@ -16,7 +16,7 @@ _REFRESH_SECONDS: Final = 0.2
 
 
 class Send:
-    """One send of a request, which runs in its own task."""
+    """A single send of a request, which runs in its own task."""
 
     def __init__(self, request: ScanRequest, timeout: float) -> None:
         self._name = request.name

@@ -1,4 +1,4 @@
-"""What a scan knows so far, which is all that checks may base their plans and judgments on."""
+"""The knowledge of a scan, which is all that checks may base their plans and judgments on."""
 
 from __future__ import annotations
 

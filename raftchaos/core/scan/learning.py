@@ -39,7 +39,7 @@ def call_key(call: Call) -> CallKey:
 
 @dataclass(frozen=True)
 class Sample:
-    """One send without faults, and the calls that started from then until shortly after its response."""
+    """A send without faults, and the calls that started from then until shortly after its response."""
 
     outcome: Outcome
     sent_at: float
@@ -96,7 +96,7 @@ class DistinctCall:
 
 @dataclass(frozen=True)
 class RequestTraits:
-    """What the source of a request says about it; see `raftchaos.scan.ports.ScanRequest`."""
+    """The properties that a request declares; see `raftchaos.scan.ports.ScanRequest`."""
 
     name: str
     writes: bool

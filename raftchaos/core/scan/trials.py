@@ -40,7 +40,7 @@ class Procedure(Enum):
 
 @dataclass(frozen=True)
 class Trial:
-    """One request with a chosen set of faults."""
+    """A request with a chosen set of faults."""
 
     request: str
     dependency: str
@@ -103,7 +103,7 @@ class Recovery:
 
 @dataclass(frozen=True)
 class Observation:
-    """What happened in one trial."""
+    """The events of one trial."""
 
     trial: Trial
     outcome: Outcome

@@ -16,7 +16,7 @@ Plan = Iterable[Trial | NotReachedReason]
 
 @dataclass(frozen=True)
 class Weakness:
-    """What a check has seen in one observation. It becomes a finding once it has been reproduced."""
+    """A flaw that a check sees in one observation. It becomes a finding once it has been reproduced."""
 
     severity: Severity
     evidence: Evidence
@@ -28,7 +28,7 @@ class Weakness:
 
 @dataclass(frozen=True)
 class Check:
-    """One kind of weakness: how to provoke it, and how to recognize it."""
+    """A kind of weakness: how to provoke it, and how to recognize it."""
 
     name: CheckName
     plan: Callable[[RequestProfile, str, Knowledge], Plan]

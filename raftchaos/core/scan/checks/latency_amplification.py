@@ -26,7 +26,7 @@ _MIN_SEQUENTIAL_CALLS: Final = 20
 _ADDED_LATENCY_SECONDS: Final = 0.02
 """The round-trip time to a database in a neighboring region, or to a busy one."""
 _MIN_SHARE_OF_DELAY: Final = 0.75
-"""The share of the summed delays by which the response must be later. Calls after the response delay nobody."""
+"""The share of the summed delays by which the response must be later. Calls after the response do not delay it."""
 
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:

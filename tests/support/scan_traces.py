@@ -1,0 +1,80 @@
+"""Builders for the calls, profiles and observations that the pure core of a scan works with."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from raftchaos.core.scan.knowledge import Knowledge
+from raftchaos.core.scan.learning import Background, RequestProfile, RequestTraits, Sample, learn_profile
+from raftchaos.core.scan.settings import ScanSettings
+from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+
+CALL_SECONDS = 0.001
+RESET = {"fault_ids": ("fault",), "outcome": CallOutcome.CONNECTION_LOST}
+"""The fields of a call whose connection a fault has ended, before or after the server saw the call."""
+REJECTED = {"fault_ids": ("fault",), "outcome": CallOutcome.ERROR}
+
+_PROTOCOLS = {"postgresql": CallProtocol.POSTGRESQL, "redis": CallProtocol.REDIS, "payments": CallProtocol.HTTP}
+_KINDS = {
+    **dict.fromkeys(("SELECT", "GET"), CallKind.READ),
+    **dict.fromkeys(("INSERT", "UPDATE", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
+    "BEGIN": CallKind.BEGIN,
+    "COMMIT": CallKind.COMMIT,
+    "connect": CallKind.CONNECT,
+}
+
+
+def call(dependency: str, name: str, **fields: Any) -> Call:
+    """Return a successful call whose kind follows from its name. `in_sequence` gives it its ID and its times."""
+    defaults = {
+        "id": 0,
+        "connection": 1,
+        "protocol": _PROTOCOLS[dependency],
+        "kind": _KINDS[name.split()[0]],
+        "started_at": 0.0,
+        "outcome": CallOutcome.ANSWERED,
+        "digest": name,
+        "is_idempotent": name in ("SET", "HSET"),
+    }
+    return Call(proxy=dependency, name=name, **(defaults | fields))
+
+
+def in_sequence(calls: Sequence[Call], pause: float = 0.0, duration: float = CALL_SECONDS) -> tuple[Call, ...]:
+    """Number calls, and time them one after the other from time 0. A negative pause makes them overlap."""
+    interval = duration + pause + 1e-6
+    return tuple(
+        replace(each, id=index, started_at=index * interval, ended_at=index * interval + duration)
+        for index, each in enumerate(calls)
+    )
+
+
+def good(status: int = 200) -> Outcome:
+    return Outcome(OutcomeKind.GOOD, status)
+
+
+def bad(status: int = 503) -> Outcome:
+    return Outcome(OutcomeKind.BAD_STATUS, status)
+
+
+def sample(calls: Sequence[Call], status: int = 200) -> Sample:
+    """Return a send that made these calls before its response."""
+    responded_at = 2 * CALL_SECONDS * (len(calls) + 1)
+    return Sample(good(status), 0.0, responded_at, responded_at + 0.06, in_sequence(calls))
+
+
+def traits(name: str) -> RequestTraits:
+    """Return the traits of an HTTP request, or those of a command if the name does not begin with a method."""
+    return RequestTraits(name, name.startswith(("POST", "PUT")), name.startswith(("GET", "POST", "PUT")))
+
+
+def profile(name: str, calls: Sequence[Call], status: int = 200) -> RequestProfile:
+    """Return the profile of a request that always makes these calls."""
+    return learn_profile(traits(name), [sample(calls, status)] * 4, Background())
+
+
+def knowledge_of(*profiles: RequestProfile) -> Knowledge:
+    return Knowledge(ScanSettings(), profiles={each.name: each for each in profiles})

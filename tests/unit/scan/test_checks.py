@@ -1,0 +1,290 @@
+"""Each check, with a weakness and with the correct behavior that most resembles it."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.core.scan import faults
+from raftchaos.core.scan.checks import (
+    duplicate_write,
+    isolation,
+    latency_amplification,
+    recovery,
+    retry_storm,
+    swallowed_error,
+    timeout,
+    wrong_status,
+)
+from raftchaos.core.scan.trials import Observation, Recovery, Response, Stage, Trial
+from raftchaos.model.scan import results
+from raftchaos.model.scan.calls import CallOutcome
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from tests.support.scan_traces import REJECTED, RESET, bad, call, good, in_sequence, knowledge_of, profile
+
+NO_RESPONSE = Outcome(OutcomeKind.NO_RESPONSE)
+QUERY = call("postgresql", "SELECT carts")
+CART = profile("GET /cart", [QUERY])
+HEALTH = profile("GET /health", [])
+
+
+def sql(name, **fields):
+    return call("postgresql", name, **fields)
+
+
+def charge(**fields):
+    return call("payments", "POST /charges", **fields)
+
+
+def transaction(**commit_fields):
+    insert = sql("INSERT orders", in_transaction=True)
+    return [sql("BEGIN"), insert, sql("COMMIT", in_transaction=True, previous_name=insert.name, **commit_fields)]
+
+
+def planned(check, request, knowledge=None):
+    """Return a check's trials for all dependencies of a request."""
+    knowledge = knowledge or knowledge_of(request)
+    plans = [check.plan(request, dependency, knowledge) for dependency in request.dependencies]
+    return [item for plan in plans for item in plan if isinstance(item, Trial)]
+
+
+def evidence(check, request, trial, outcome=None, seconds=0.01, knowledge=None, **fields):
+    observation = Observation(trial, outcome or request.outcome, seconds, took_effect=True, **fields)
+    weakness = check.judge(observation, request, knowledge or knowledge_of(request))
+    return weakness and weakness.evidence
+
+
+@pytest.mark.parametrize(
+    ("outcome", "seconds", "expected"),
+    [(NO_RESPONSE, 10.1, results.StillWaiting(10.1)), (NO_RESPONSE, 2, None), (bad(), 9, None)],
+)
+def test_timeout(outcome, seconds, expected):
+    (trial,) = planned(timeout, CART)
+    assert evidence(timeout, CART, trial, outcome, seconds) == expected
+
+
+@pytest.mark.parametrize(("attempts", "hangs"), [(4, True), (2, False)])
+def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
+    knowledge = knowledge_of(CART)
+    knowledge.remember(Observation(planned(timeout, CART)[0], good(), 3.0, took_effect=True))
+    failures = in_sequence([sql("SELECT carts", **RESET)] * attempts)
+    knowledge.remember(Observation(faults.outage(CART, ["postgresql"]), bad(), 0.1, took_effect=True, calls=failures))
+    assert (faults.hang(CART, "postgresql") in planned(timeout, CART, knowledge)) is hangs
+
+
+@pytest.mark.parametrize(
+    ("aftermath", "expected"),
+    [
+        (Recovery(0.1, 2, bad()), None),
+        (Recovery(1.0, 5, bad()), results.LaterRequestsFailed(5, 1.0, bad())),
+        (Recovery(10.0, 40, bad(), succeeds=False), results.NeverRecovered(40, 10.0, bad())),
+        (Recovery(1.0, 4, bad(), succeeds=False), None),
+        (Recovery(10.0, is_disconnected=True), results.NeverRecovered(0, 10.0, good())),
+        (Recovery(succeeds=False, exit_code=1), results.ServiceExited(1)),
+    ],
+)
+def test_recovery(aftermath, expected):
+    assert evidence(recovery, CART, planned(recovery, CART)[0], recovery=aftermath) == expected
+
+
+def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
+    observation = Observation(
+        planned(recovery, CART)[0], bad(), 0.1, took_effect=True, recovery=Recovery(2.0, 9, bad())
+    )
+    assert recovery.judge(observation, CART, knowledge_of(CART)).grace_seconds > 2.0
+
+
+@pytest.mark.parametrize(
+    ("normal", "observed", "expected"),
+    [
+        pytest.param([charge()], [charge(**RESET), charge()], results.WriteRepeated(2), id="repeated"),
+        pytest.param([charge()], [charge(**RESET), charge(digest="new")], results.WriteRepeated(2), id="new content"),
+        pytest.param(
+            [charge()],
+            [charge(idempotency_key_digest="a", **RESET), charge(idempotency_key_digest="b")],
+            results.WriteRepeated(2, has_changed_key=True),
+            id="new key",
+        ),
+        pytest.param(transaction(), transaction(**RESET) + transaction(), results.WriteRepeated(2), id="transaction"),
+        pytest.param(
+            [charge()],
+            [charge(idempotency_key_digest="a", **RESET), charge(idempotency_key_digest="a")],
+            None,
+            id="same key",
+        ),
+        pytest.param([charge()] * 2, [charge(**RESET), charge()], None, id="second of two"),
+        pytest.param(
+            [sql("INSERT orders")],
+            [sql("INSERT orders", **RESET), sql("INSERT orders", outcome=CallOutcome.ERROR)],
+            None,
+            id="unique key",
+        ),
+        pytest.param(
+            [sql("UPDATE orders")],
+            [sql("UPDATE orders", **RESET), sql("UPDATE orders", rows_changed=0)],
+            None,
+            id="no rows changed",
+        ),
+        pytest.param(transaction(), transaction(**RESET) + transaction()[:2], None, id="not committed"),
+    ],
+)
+def test_duplicate_write(normal, observed, expected):
+    request = profile("POST /orders", normal)
+    (trial,) = planned(duplicate_write, request)
+    assert evidence(duplicate_write, request, trial, calls=in_sequence(observed)) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "write"),
+    [
+        ("POST /orders", call("redis", "SET")),
+        ("POST /orders", call("payments", "POST /products/_search")),
+        ("GET /rates", charge()),
+    ],
+)
+def test_no_reply_is_lost_if_a_repetition_is_harmless(name, write):
+    assert planned(duplicate_write, profile(name, [write])) == []
+
+
+@pytest.mark.parametrize(
+    ("normal", "observed", "is_swallowed"),
+    [
+        pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET)], True, id="only write"),
+        pytest.param(transaction(), transaction(**RESET), True, id="commit"),
+        pytest.param([call("redis", "HSET")], [call("redis", "HSET", **RESET)], True, id="only store"),
+        pytest.param(
+            [sql("UPDATE users"), sql("INSERT orders")],
+            [sql("UPDATE users"), sql("INSERT orders", **RESET)],
+            True,
+            id="first insert",
+        ),
+        pytest.param(
+            [sql("UPDATE users"), sql("INSERT orders")],
+            [sql("UPDATE users", **RESET), sql("INSERT orders")],
+            False,
+            id="last seen",
+        ),
+        pytest.param(
+            [sql("INSERT orders")], [sql("INSERT orders", **RESET), sql("INSERT orders")], False, id="retried"
+        ),
+        pytest.param([charge()], [charge(**RESET), call("redis", "LPUSH")], False, id="queued instead"),
+        pytest.param(
+            [sql("INSERT orders"), call("redis", "HSET")],
+            [sql("INSERT orders"), call("redis", "HSET", **RESET)],
+            False,
+            id="cache",
+        ),
+        pytest.param(
+            [sql("INSERT audit_log"), sql("INSERT orders")],
+            [sql("INSERT audit_log", **RESET), sql("INSERT orders")],
+            False,
+            id="audit log",
+        ),
+    ],
+)
+def test_swallowed_error(normal, observed, is_swallowed):
+    request = profile("POST /orders", normal, status=201)
+    trial = planned(swallowed_error, request)[0]
+    result = evidence(swallowed_error, request, trial, calls=in_sequence(observed))
+    assert result == (results.FailedWriteConfirmed(good(201)) if is_swallowed else None)
+
+
+@pytest.mark.parametrize(("outcome_of_reset", "is_swallowed"), [(bad(), True), (good(201), False)])
+def test_an_ignored_status_is_swallowed_only_if_the_call_is_not_best_effort(outcome_of_reset, is_swallowed):
+    request = profile("POST /orders", [sql("INSERT orders"), charge()], status=201)
+    knowledge = knowledge_of(request)
+    reset, error = faults.lasting_failures(request, request.calls[1])
+    knowledge.remember(Observation(reset, outcome_of_reset, 0.1, took_effect=True))
+    calls = in_sequence([sql("INSERT orders"), charge(**REJECTED)])
+    assert bool(evidence(swallowed_error, request, error, knowledge=knowledge, calls=calls)) is is_swallowed
+
+
+@pytest.mark.parametrize(("name", "status"), [("GET /orders", 200), ("POST /search", 200), ("POST /orders", 202)])
+def test_a_request_that_confirms_no_write_cannot_swallow_one(name, status):
+    assert planned(swallowed_error, profile(name, [sql("UPDATE users")], status)) == []
+
+
+def test_a_write_that_reading_requests_make_too_is_not_essential():
+    request = profile("POST /report", [sql("UPDATE users")])
+    assert planned(swallowed_error, request, knowledge_of(request, profile("GET /me", [sql("UPDATE users")]))) == []
+
+
+@pytest.mark.parametrize(("status", "is_wrong"), [(401, True), (302, True), (404, True), (429, False), (503, False)])
+def test_wrong_status(status, is_wrong):
+    (trial,) = planned(wrong_status, CART)
+    expected = results.MisleadingStatus(status, 200) if is_wrong else None
+    assert evidence(wrong_status, CART, trial, bad(status)) == expected
+
+
+def on_new_connections(count):
+    pairs = [
+        (sql("connect", connection=number), sql("SELECT carts", connection=number, **RESET)) for number in range(count)
+    ]
+    return [each for pair in pairs for each in pair]
+
+
+@pytest.mark.parametrize(
+    ("calls", "is_storm"),
+    [
+        pytest.param(in_sequence([sql("SELECT carts", **REJECTED)] * 27), True, id="tight loop"),
+        pytest.param(in_sequence(on_new_connections(9), duration=0.05), True, id="slow reconnects"),
+        pytest.param(in_sequence([sql("SELECT carts", **REJECTED)] * 27, pause=0.1), False, id="pauses"),
+        pytest.param(in_sequence([sql("SELECT carts", **REJECTED)] * 5), False, id="bounded"),
+        pytest.param(
+            in_sequence([sql("SELECT carts", connection=number, **RESET) for number in range(20)]),
+            False,
+            id="idle connections",
+        ),
+    ],
+)
+def test_retry_storm(calls, is_storm):
+    result = evidence(retry_storm, CART, planned(retry_storm, CART)[0], calls=calls)
+    assert isinstance(result, results.RapidRetries) is is_storm
+
+
+def test_many_calls_that_each_fail_once_are_no_storm():
+    request = profile("GET /list", [call("redis", "GET", digest=str(key)) for key in range(30)])
+    calls = in_sequence([call("redis", "GET", digest=str(key), **REJECTED) for key in range(30)])
+    assert evidence(retry_storm, request, planned(retry_storm, request)[0], calls=calls) is None
+
+
+@pytest.mark.parametrize(("pause", "is_ignored"), [(0.1, True), (1.0, False)])
+def test_retry_after(pause, is_ignored):
+    request = profile("POST /orders", [charge()])
+    (trial,) = (trial for trial in planned(retry_storm, request) if trial.stage is Stage.SINGLE_FAILURE)
+    calls = in_sequence([charge(status=429, **REJECTED), charge()], pause)
+    assert isinstance(evidence(retry_storm, request, trial, calls=calls), results.RetryAfterIgnored) is is_ignored
+
+
+def test_isolation():
+    knowledge = knowledge_of(CART, HEALTH, profile("GET /orders", [QUERY]))
+    (trial,) = planned(isolation, CART, knowledge)
+    assert trial.bystanders == ("GET /health",)
+    assert evidence(isolation, CART, trial, bystanders=(Response("GET /health", good(), 0.5),)) is None
+    blocked = evidence(isolation, CART, trial, bystanders=(Response("GET /health", NO_RESPONSE, 2.0),))
+    assert blocked.blocked_requests == ("GET /health",)
+
+
+def test_isolation_is_not_reached_without_a_bystander():
+    plan = isolation.plan(CART, "postgresql", knowledge_of(CART))
+    assert list(plan) == [results.NotReachedReason.NO_INDEPENDENT_REQUEST]
+
+
+@pytest.mark.parametrize(
+    ("pause", "seconds", "is_amplified"),
+    [
+        pytest.param(0.0, 1.0, True, id="in sequence"),
+        pytest.param(-0.0199, 1.0, False, id="pipelined on a busy machine"),
+        pytest.param(0.0, 0.1, False, id="after the response"),
+    ],
+)
+def test_latency_amplification(pause, seconds, is_amplified):
+    request = profile("GET /catalog", [QUERY] * 45)
+    (trial,) = planned(latency_amplification, request)
+    result = evidence(
+        latency_amplification, request, trial, seconds=seconds, calls=in_sequence([QUERY] * 45, pause, 0.02)
+    )
+    assert (result and result.calls) == (45 if is_amplified else None)
+
+
+def test_a_few_queries_are_not_slowed():
+    assert planned(latency_amplification, profile("GET /orders", [QUERY] * 10)) == []
