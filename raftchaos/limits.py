@@ -624,3 +624,16 @@ MAX_TRIAL_HANG_SECONDS: Final = 60.0
 """The longest time for which a trial may make a request hang."""
 MAX_FINDINGS_BYTES: Final = 96 * 1024
 """The maximum size of an exploration's findings in the replicated log."""
+
+# ---- scans, which inject one fault at each call that a service makes
+
+SCAN_LEASE: Final = 5.0
+"""A scan whose client has not renewed it for this long loses its faults, and its task ends."""
+SCAN_START_TIMEOUT: Final = 10.0
+"""The longest wait for the start of an accepted scan. It includes the time that a new peer needs to get a lease."""
+MAX_SCAN_FAULTS: Final = 128
+"""The maximum number of faults that are active in one scan at the same time."""
+MAX_SCAN_CALLS_PER_EXCHANGE: Final = 1_000
+"""The maximum number of calls in one response. A call takes about 300 bytes, so they fit into a control frame."""
+MAX_SCAN_RESULT_BYTES: Final = 1024 * 1024
+"""The maximum size of a scan's result as JSON. A record with such a result is within MAX_PEER_RESPONSE_BYTES."""

@@ -26,7 +26,7 @@ from raftchaos import limits
 from raftchaos.agent.run_status import EXPIRED_EPOCH, LocalRun, LocalRunPhase
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.planning.blast_radius import fault_keys
+from raftchaos.core.planning.blast_radius import fault_keys, faults_conflict
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.runs import ANY_NODE, Effect, Run, RunId, RunStatus
 from raftchaos.model.state.statuses import InterruptReason, TaskStatus
@@ -333,13 +333,13 @@ def _has_run_of_step(view: View, offer: Run) -> bool:
 def _are_targets_free(view: View, run: Run) -> bool:
     """Return whether no conflicting fault may be active on the run's targets.
 
-    Two faults conflict if they have the same type and select the same traffic.
+    Two faults conflict if they have the same type and select the same traffic, or if one of them is a scan.
     """
     conflict_keys = fault_keys(view.state, run)
     busy_targets = {
         target
         for local in view.local_runs.values()
-        if local.may_be_active and not conflict_keys.isdisjoint(local.fault_types)
+        if local.may_be_active and faults_conflict(conflict_keys, local.fault_types)
         for target in local.targets
     }
     return busy_targets.isdisjoint(run.targets)

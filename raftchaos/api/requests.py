@@ -21,16 +21,14 @@ JSON_MEDIA_TYPE: Final = "application/json"
 _MAX_DIGITS: Final = 19  # Enough for any 64-bit index. Longer text is rejected without being parsed.
 
 
-async def parse_body(request: web.Request, body_type: type[B]) -> B:
+async def parse_body(request: web.Request, body_type: type[B], max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> B:
     """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
     Raises:
         UsageError: The body is not valid JSON for that type.
         RaftchaosError: The body could not be read, for example because it is too large.
     """
-    data = await read_body(
-        request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else limits.MAX_HTTP_BODY_BYTES
-    )
+    data = await read_body(request, limits.MAX_ANONYMOUS_BODY_BYTES if CALLER.get() is None else max_bytes)
     # `request.content_type` parses the header, which is slow, so try an exact match of the raw header first.
     if data and request.headers.get("Content-Type") != JSON_MEDIA_TYPE and request.content_type != JSON_MEDIA_TYPE:
         raise UsageError(

@@ -26,6 +26,7 @@ from raftchaos.api.handlers import (
     mutations,
     queries,
     reports,
+    scans,
     scenarios,
     schedules,
     temporary_proxies,
@@ -34,6 +35,7 @@ from raftchaos.api.route_spec import Route, RouteHandler
 from raftchaos.model.api import access as access_types
 from raftchaos.model.api import analytics as analytics_types
 from raftchaos.model.api import cluster, faults, tasks
+from raftchaos.model.api import scans as scan_types
 from raftchaos.model.api import scenarios as scenario_types
 from raftchaos.model.api import schedules as schedule_types
 from raftchaos.model.api.report import TaskReport
@@ -127,6 +129,17 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("POST", "/tasks/{id}/pause", Role.OPERATOR, mutations.pause, tasks.TaskView),
     _api("POST", "/tasks/{id}/resume", Role.OPERATOR, mutations.resume_task, tasks.TaskView),
     _api("POST", "/tasks/{id}/approve", Role.OPERATOR, mutations.approve, tasks.TaskView),
+    _api("POST", "/scans", Role.OPERATOR, scans.start, tasks.TaskView, body=scan_types.ScanBody),
+    _api(
+        "POST",
+        "/scans/{id}/exchange",
+        Role.OPERATOR,
+        scans.exchange,
+        scan_types.ExchangeAnswer,
+        body=scan_types.ExchangeBody,
+    ),
+    _api("POST", "/scans/{id}/renew", Role.OPERATOR, scans.renew, scan_types.RenewalAnswer),
+    _api("POST", "/scans/{id}/finish", Role.OPERATOR, scans.finish, tasks.TaskView, body=scan_types.FinishScanBody),
     _api("GET", "/schedules", Role.VIEWER, schedules.schedules, schedule_types.Schedules, query=_CONSISTENCY_QUERY),
     _api("POST", "/schedules", Role.OPERATOR, schedules.save, schedule_types.ScheduleView, body=tasks.PreviewBody),
     _api(

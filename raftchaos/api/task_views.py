@@ -154,7 +154,12 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         )
         for index, step in enumerate(task.orchestration.steps)
     ]
-    view = TaskView(**asdict(_unfinished_row(task, runs, now_ms)), steps=tuple(steps), now_ms=now_ms)
+    view = TaskView(
+        **asdict(_unfinished_row(task, runs, now_ms)),
+        steps=tuple(steps),
+        now_ms=now_ms,
+        is_scan=task.orchestration.is_scan,
+    )
     return _with_exploration(view, task.orchestration.explore, task.exploration_progress.findings)
 
 
@@ -192,7 +197,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
         )
         for step in task.steps
     ]
-    view = TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms)
+    view = TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms, is_scan=task.is_scan)
     return _with_exploration(view, task.exploration, task.findings)
 
 

@@ -17,6 +17,7 @@ Responses are instances of the classes in `raftchaos.model.api`. Their fields ar
 - This module defines `Client`, with the methods for the cluster, its nodes, halts, faults and proxies.
 - `tasks`, `schedules`, `access` and `analytics` add the other methods as mixins, which share the helpers in `base`.
 - `temporary_proxies` creates and renews the proxies of a program whose connections are captured.
+- `scans` has the session through which a scan injects faults and observes calls.
 - `transport` implements failover and retries.
 - `endpoints` chooses how to reach a peer: by Unix socket, TLS or plain HTTP.
 - `http` provides pooled connections.
@@ -33,8 +34,9 @@ from contextlib import suppress
 from raftchaos import limits
 from raftchaos.client.access import AccessCalls
 from raftchaos.client.analytics import AnalyticsCalls
-from raftchaos.client.base import Json, path_segment
+from raftchaos.client.base import Json, path_segment, random_id
 from raftchaos.client.endpoints import Credentials
+from raftchaos.client.scans import ScanSession
 from raftchaos.client.schedules import ScheduleCalls
 from raftchaos.client.tasks import TaskCalls, new_task_id
 from raftchaos.client.temporary_proxies import TemporaryProxies
@@ -61,6 +63,7 @@ from raftchaos.model.api.faults import (
     ProxyBody,
     ProxyView,
 )
+from raftchaos.model.api.scans import ScanBody
 
 HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
@@ -71,7 +74,7 @@ BACKUP_TIMEOUT_SECONDS = 30.0
 MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 """The timeout for requests that change the cluster's membership. It exceeds the peer's own limit for such a change."""
 
-__all__ = ["Client", "Credentials", "Json", "new_task_id"]
+__all__ = ["Client", "Credentials", "Json", "ScanSession", "new_task_id"]
 
 
 class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
@@ -263,6 +266,34 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
         # must not fail over.
         target_peer = peer or (None if node else self.peers[0])
         return (await self._get("/faults/active", ObservedFaults, {"node": node}, peer=target_peer)).faults
+
+    async def start_scan(
+        self,
+        proxies: Sequence[str] = (),
+        name: str = "scan",
+        deadline_seconds: float = limits.DEFAULT_DEADLINE,
+        *,
+        owner: str = "",
+        environment: str = "",
+    ) -> ScanSession:
+        """Start a scan on the first of the client's peers, and return once its proxies record calls.
+
+        Enter the session at once, as in `async with await client.start_scan(["redis"]) as session`.
+
+        Args:
+            proxies: The names of the proxies that take part.
+            name: The name of the task, a DNS label.
+            deadline_seconds: The time after which the task ends even without a result.
+            owner: An owner of temporary proxies. All of its proxies take part, including those that it creates later.
+            environment: The environment that the scan is meant for, as in an experiment.
+
+        Raises:
+            Halted: An emergency stop is in force.
+            Refused: The cluster does not accept the scan, or another task has a fault on one of the proxies.
+            ScanEnded: The task was ended while it was starting.
+        """
+        body = ScanBody(name, tuple(proxies), owner, deadline_seconds, environment, random_id(name))
+        return await ScanSession.start(self._transport, body)
 
     # ---- Proxies. Each proxy belongs to one peer, so these methods do not fail over.
 

@@ -29,7 +29,7 @@ from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.sse import ServerSentEvent
 from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
@@ -178,13 +178,15 @@ class TaskCalls(ClientBase):
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished exploration, restoring any omitted findings from its report.
+        """Return a finished exploration or scan, restoring any omitted findings from its report.
 
         The cluster may omit findings from a stored task to limit its size, and `task.shed` then lists the omitted
-        details. The task is returned unchanged if it is not an exploration, if nothing was omitted, or if its report is
-        unavailable.
+        details. The result of a scan is kept only by the node on which it ran. The task is returned unchanged if
+        nothing is missing, or if its report is unavailable.
         """
-        if task.exploration is None or not task.shed:
+        lacks_findings = task.exploration is not None and bool(task.shed)
+        lacks_scan_result = task.is_scan and task.scan is None and task.status is TaskStatus.COMPLETED
+        if not (lacks_findings or lacks_scan_result):
             return task
         try:
             return (await self.report(task.id)).task

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from raftchaos.model.api.tasks import FaultView
 from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.model.faults.proxy import EXPLORE, SCAN
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import probe_type
 from raftchaos.model.schema.secrets import HIDDEN, redact_secrets
@@ -35,6 +35,8 @@ def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[
     """Redact a fault's parameters. If the fault's plug-in is not installed here, all parameters count as secret."""
     if type_ == EXPLORE:
         return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
+    if type_ == SCAN:
+        return dict(parameters)
     if type_ not in FAULTS:
         return dict.fromkeys(parameters, HIDDEN)
     return redact_secrets(FAULTS[type_].parameters, parameters)

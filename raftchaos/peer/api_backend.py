@@ -22,6 +22,7 @@ from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.membership import MembershipManager
 from raftchaos.agent.proxy_manager import ProxyManager
+from raftchaos.agent.scans import ScanRelay
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.api.events import EventFeed
 from raftchaos.consensus.replica import Replica
@@ -87,6 +88,7 @@ class PeerBackend:
     drift_checker: DriftChecker
     records: ReportStore
     """The stored data from which reports are built."""
+    scans: ScanRelay
 
     def __post_init__(self) -> None:
         # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share

@@ -49,6 +49,7 @@ from raftchaos.core.stats.traffic_bucket import (
 )
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
+from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
@@ -77,6 +78,7 @@ class _TaskObservations(NamedTuple):
     operations: tuple[RecordedOperation, ...]
     proxy_calls: tuple[RecordedOperation, ...]
     listen_addresses: Mapping[str, str]
+    scan: StoredScan | None
 
 
 def _copy_seconds(seconds_by_selector: TrafficBySelector) -> TrafficBySelector:
@@ -145,6 +147,7 @@ class ReportStore:
         # The tasks that existed when the latest bucket arrived.
         self._previous_tasks: frozenset[str] = frozenset()
         self._targets: dict[str, TargetsByRun] = {}  # By task.
+        self._scans: dict[str, StoredScan] = {}  # By task.
         self._pending_writes: deque[_TaskObservations] = deque()
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # Allows one writer at a time.
@@ -199,6 +202,11 @@ class ReportStore:
             seconds = self._load_seconds.setdefault(task, {}).setdefault(selector, deque(maxlen=MAX_RECORDED_SECONDS))
             seconds.append(TrafficSecond.from_bucket(started_ms, bucket, selector))
 
+    def keep_scan(self, task: str, scan: StoredScan) -> None:
+        """Keep the result of an unfinished scan. It enters the task's record if the cluster accepts its summary."""
+        self._scans[task] = scan
+        self._scans = {task_id: kept for task_id, kept in self._scans.items() if task_id in self._peer.state.tasks}
+
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)
 
@@ -218,10 +226,12 @@ class ReportStore:
                 self._wake.set()
             self._load_seconds.pop(event.task, None)
             self._targets.pop(event.task, None)
+            self._scans.pop(event.task, None)
 
     def _observations_of(self, task: str, until_ms: int, state: ClusterState) -> _TaskObservations:
         """Return a copy of a task's raw data, which the worker thread can read while more data arrives."""
         self._cached_proxy_seconds = self._cached_proxy_seconds or _copy_seconds(self._proxy_seconds)
+        scan = self._scans.get(task)
         return _TaskObservations(
             task,
             until_ms,
@@ -232,6 +242,7 @@ class ReportStore:
             operations=self._operations.of(task),
             proxy_calls=self._proxy_calls.of(task),
             listen_addresses=self._listen_addresses(),
+            scan=scan if scan and scan.tally == state.tasks[task].scan_tally else None,
         )
 
     async def run(self) -> None:
@@ -299,7 +310,9 @@ class ReportStore:
             max_seconds,
             observations.listen_addresses,
         )
-        return replace(summary, operations=observations.operations, proxy_calls=observations.proxy_calls)
+        return replace(
+            summary, operations=observations.operations, proxy_calls=observations.proxy_calls, scan=observations.scan
+        )
 
     def _path(self, task: str) -> Path:
         return self._folder / f"{task}.msgpack"

@@ -37,6 +37,7 @@ from raftchaos.agent.lease_renewer import LeaseRenewer
 from raftchaos.agent.membership import MembershipManager
 from raftchaos.agent.pod_replacements import PodReplacementFinder
 from raftchaos.agent.registration import Registration
+from raftchaos.agent.scans import ScanRelay
 from raftchaos.agent.scheduler import Scheduler
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.events import EventFeed
@@ -156,6 +157,13 @@ class Peer:
         # `leader.acting` is true while this peer is the leader and has applied all entries of earlier terms.
         self.search_coordinator = SearchCoordinator(peer_context, acting=lambda: self.leader.acting)
         self.trial_relay = TrialRelay(peer_context, data_plane.proxy)
+        self.scan_relay = ScanRelay(
+            peer_context,
+            data_plane.proxy,
+            is_halted=lambda: self.halts.halted,
+            mitm_proxies=self.proxies.names_with_own_certificate,
+            keep_result=monitoring.report_store.keep_scan,
+        )
         self.membership = MembershipManager(peer_context)
         self.capability_checker = CapabilityChecker(peer_context, self.executor)
         self.readiness = ReadinessMonitor(
@@ -200,6 +208,7 @@ class Peer:
             lease=self.lease_renewer.lease,
             drift_checker=self.drift_checker,
             records=monitoring.report_store,
+            scans=self.scan_relay,
         )
         self._certificate_manager = None if tls_identity is None else CertificateManager(tls_identity, peer_context)
         self.scheduler = Scheduler(
@@ -307,6 +316,7 @@ class Peer:
                 self.leader.run(),
                 self.search_coordinator.run(),
                 self.trial_relay.run(),
+                self.scan_relay.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),
                 self.membership.run(),

@@ -45,6 +45,9 @@ REQUEST_PLANS = "unit/model/test_http_requests.py"
 SESSIONS = "unit/probes/test_http_session.py"
 BASELINES = "unit/core/test_response_baselines.py"
 SHAPES = "unit/probes/test_response_baseline.py"
+SCAN_TASKS = "unit/core/test_scan_tasks.py"
+SCAN_FAULT = "unit/proxy/test_scan_fault.py"
+SCAN_PEER = "unit/peer/test_scans.py"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
 
@@ -640,6 +643,81 @@ MUTANTS = (
         "_expires_at",
         "unit/proxy/test_explore_faults.py",
         "True",
+    ),
+    # ---- scans
+    Mutant(
+        "the faults of a scan expire",
+        "proxy.faults.scan:Scan.parts_on",
+        "_expires_at",
+        SCAN_FAULT,
+    ),
+    Mutant(
+        "an expired scan is never renewed",
+        "proxy.faults.scan:Scan.renew",
+        "now _expires_at",
+        SCAN_FAULT,
+    ),
+    Mutant(
+        "a scan does not continue after a restart of the proxy process",
+        "proxy.faults.scan:Scan.renew",
+        "is_first",
+        SCAN_FAULT,
+    ),
+    Mutant(
+        "another fault ends a scan",
+        "proxy.faults.scan:Scan.on_other_fault",
+        "",
+        SCAN_FAULT,
+        "return None",
+    ),
+    Mutant(
+        "a scan shares its proxies with no other run",
+        "core.planning.blast_radius:faults_conflict",
+        "",
+        SCAN_TASKS,
+        "return not keys.isdisjoint(other_keys)",
+    ),
+    Mutant(
+        "only its submitter finishes a scan",
+        "core.apply.scans:finish_scan",
+        "is_submitter",
+        SCAN_TASKS,
+    ),
+    Mutant(
+        "an interrupted scan accepts no result",
+        "core.apply.scans:finish_scan",
+        "ACTIVE",
+        SCAN_TASKS,
+    ),
+    Mutant(
+        "an incomplete scan does not pass",
+        "model.scan.verdict:ScanTally.verdict",
+        "is_complete",
+        SCAN_TASKS,
+    ),
+    Mutant(
+        "a scan that tested nothing does not pass",
+        "model.scan.verdict:ScanTally.verdict",
+        "passed_checks",
+        SCAN_TASKS,
+    ),
+    Mutant(
+        "only its submitter drives a scan",
+        "agent.scans:ScanRelay._authorize",
+        "is_submitted_by",
+        SCAN_PEER,
+    ),
+    Mutant(
+        "a scan ends without its client",
+        "agent.scans:ScanRelay.run",
+        "scan_tally",
+        SCAN_PEER,
+    ),
+    Mutant(
+        "a scan cannot be rerun",
+        "api.handlers.mutations:rerun",
+        "is_scan",
+        SCAN_PEER,
     ),
     # ---- proxy transparency
     Mutant(

@@ -7,6 +7,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 
 - `queries` reads the status, nodes, tasks (accepted experiments), proxies, faults, audit trail, metrics and health.
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
+- `scans` starts, drives and finishes scans.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).
 - `access` manages tokens, client certificates and certificate authorities.
 - `analytics` passes queries to the analyst, the child process that records and analyzes metrics.

@@ -69,7 +69,7 @@ async def submit_and_respond(context: Context, task: str, orchestration: Resolve
         orchestration = await context.services.resolve_pods(orchestration)
     await context.services.check_targets(task, orchestration)
     await await_write(context, context.services.submit(task, orchestration))
-    return _task_response(context, task, status=200 if already_exists else 201)
+    return task_response(context, task, status=200 if already_exists else 201)
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
@@ -117,7 +117,7 @@ async def cancel(context: Context, request: web.Request) -> web.StreamResponse:
     reason = (await parse_body(request, CancelBody)).reason
     task_id = _task_id_from_path(context, request)
     await await_write(context, context.services.execute(CancelTask(task_id, reason)))
-    return _task_response(context, task_id)
+    return task_response(context, task_id)
 
 
 async def pause(context: Context, request: web.Request) -> web.StreamResponse:
@@ -276,7 +276,7 @@ async def _control_unfinished_task(
             hint=RunCommand("to run its experiment again", f"raftchaos task rerun {task_id}"),
         )
     await await_write(context, context.services.execute(command(task_id)))
-    return _task_response(context, task_id)
+    return task_response(context, task_id)
 
 
 async def _set_drained(context: Context, name: str, drained: bool) -> web.StreamResponse:
@@ -291,7 +291,8 @@ def _node_response(context: Context, name: str) -> web.StreamResponse:
     return json_response(node_view(context.services, state, state.nodes[name], context.envelope_after_write))
 
 
-def _task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
+def task_response(context: Context, task: str, *, status: int = 200) -> web.Response:
+    """Return the response to a write that has created or changed a task."""
     view = find_task(context.services.state, task, context.now_ms())
     headers = {"Location": f"/api/v1/tasks/{task}"}
     return json_response(replace(view, **context.envelope_after_write), status=status, headers=headers)
@@ -302,7 +303,10 @@ async def rerun(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, RerunBody)
     state = context.services.state
     task_id = validate_task_id(request.match_info["id"])
-    find_task(state, task_id, context.now_ms())  # This raises NotFound for an unknown task.
+    if find_task(state, task_id, context.now_ms()).is_scan:
+        raise Refused(
+            f"the task {task_id} is a scan, which only its own client can run", hint="run `raftchaos scan` again"
+        )
     orchestration = (
         state.tasks[task_id].orchestration
         if task_id in state.tasks

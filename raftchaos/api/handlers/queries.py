@@ -86,6 +86,9 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
             record.task_with_runs if record else None,
             context.now_ms(),
         )
+    elif view.is_scan and view.id in read.state.finished_tasks:
+        record = await context.services.records.read(view.id)
+        view = msgspec.structs.replace(view, scan=record.scan if record else None)
     return json_response(msgspec.structs.replace(view, **read.envelope))
 
 

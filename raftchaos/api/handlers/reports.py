@@ -183,7 +183,8 @@ def merge_report(
     records, missing_reasons = _decode_records(name, local_record, peer_responses)
     task_with_runs = next((record.task_with_runs for record in records if record.task_with_runs is not None), None)
     spans = SpanGrid(0, 1000, 0) if task_with_runs is None else SpanGrid.for_task(task_with_runs.task, summary.ended_ms)
-    task = finished_task_view(summary, task_with_runs, now_ms)
+    scan = next((record.scan for record in records if record.scan is not None), None)
+    task = replace(finished_task_view(summary, task_with_runs, now_ms), scan=scan)
     # `granted_ms` is the time at which a run was allowed to start, or 0 if it never was.
     faults_end_ms = max((run.ended_ms for step in task.steps for run in step.runs if run.granted_ms), default=0)
     return _assemble_report(task, task_with_runs, spans, faults_end_ms, records, missing_reasons)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftchaos.core.apply import access, explore, halts, nodes, outbox, runs, schedules, tasks
+from raftchaos.core.apply import access, explore, halts, nodes, outbox, runs, scans, schedules, tasks
 from raftchaos.core.apply.transaction import EntryContext, Transaction
 from raftchaos.core.fsm import commands, results
 from raftchaos.core.fsm.commands import Command
@@ -45,6 +45,8 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.RecordStepEvaluation: tasks.record_step_evaluation,
     commands.RecordFindings: explore.record_findings,
     commands.EndSearch: explore.end_search,
+    commands.FinishScan: scans.finish_scan,
+    commands.AbandonScan: scans.abandon_scan,
     commands.WatchRecovery: tasks.watch_recovery,
     commands.FinishTask: tasks.finish_task,
     commands.PlanRuns: runs.plan_runs,

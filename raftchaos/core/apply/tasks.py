@@ -143,6 +143,10 @@ def pause_task(transaction: Transaction, command: commands.PauseTask) -> Command
     task = transaction.tasks.get(command.id)
     if task is None:
         return results.task_not_found(command.id)
+    if task.orchestration.is_scan:
+        return results.refuse(
+            results.REFUSED, f"the task {task.id} is a scan, which cannot be paused", hint="cancel it instead"
+        )
     if task.status is TaskStatus.PAUSED:
         return results.ok(task=task.id, status=str(task.status), existing=True)
     if task.status is TaskStatus.AWAITING_APPROVAL:

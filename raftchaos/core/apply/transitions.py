@@ -36,8 +36,10 @@ REMOVE = commands.RemoveNode.kind
 EVALUATE_STEP = commands.RecordStepEvaluation.kind
 """The command that records the evaluation of a step."""
 END_SEARCH = commands.EndSearch.kind
+FINISH_SCAN = commands.FinishScan.kind
+ABANDON_SCAN = commands.AbandonScan.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_SEARCH)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_SEARCH, ABANDON_SCAN)
 """The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 
@@ -79,6 +81,7 @@ RUN_TRANSITIONS: tuple[RunTransition, ...] = (
         for before in (RunStatus.GRANTED, RunStatus.ACTIVE)
         for cause in STOPPING_CAUSES
     ),
+    RunTransition(RunStatus.ACTIVE, FINISH_SCAN, RunStatus.REVERTING),
     *(RunTransition(before, FINISHED, after) for before in _LIVE_STATUSES for after in REPORTABLE_STATUSES),
     *(
         RunTransition(before, cause, RunStatus.INTERRUPTED)
@@ -101,6 +104,10 @@ TASK_TRANSITIONS: tuple[TaskTransition, ...] = (
         TaskTransition(before, cause, TaskStatus.REVERTING)
         for before in (TaskStatus.AWAITING_APPROVAL, TaskStatus.PENDING, TaskStatus.RUNNING, TaskStatus.PAUSED)
         for cause in (CANCEL, WIND_DOWN, HALT)
+    ),
+    *(
+        TaskTransition(before, ABANDON_SCAN, TaskStatus.REVERTING)
+        for before in (TaskStatus.PENDING, TaskStatus.RUNNING)
     ),
     *(TaskTransition(before, RECOVER, TaskStatus.RECOVERING) for before in (TaskStatus.RUNNING, TaskStatus.REVERTING)),
     *(TaskTransition(TaskStatus.RECOVERING, cause, TaskStatus.REVERTING) for cause in (CANCEL, HALT)),

@@ -18,6 +18,7 @@ from raftchaos.core.evaluation.exposure import errors_outside_faults
 from raftchaos.core.evaluation.fault_coverage import shortfall
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import FAILING_STATES, Progress, SlotState, may_have_happened, slot_of
+from raftchaos.model.reasons import scan
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.execution import (
     AmountNotReached,
@@ -77,10 +78,34 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     # `final_status` is set only if the task was stopped early.
     if progress.task.final_status is not None:
         return Conclusion(progress.task.final_status, *_verdict_after_early_end(progress, evaluation))
+    if progress.task.orchestration.is_scan:
+        return _conclude_scan(progress)
     if failure := first_failure(progress):
         explanation = Explanation.of(None, failure, progress.rollout_position)
         return Conclusion(TaskStatus.FAILED, Verdict.INCONCLUSIVE, explanation)
     return Conclusion(TaskStatus.COMPLETED, *_verdict(progress, evaluation))
+
+
+def _conclude_scan(progress: Progress) -> Conclusion:
+    """Return the conclusion of a scan from the result that its client has delivered, if any."""
+    tally = progress.task.scan_tally
+    if tally is None:
+        run_reason = next((run.reason for run in progress.runs), "")
+        return Conclusion(
+            TaskStatus.FAILED, Verdict.INCONCLUSIVE, Explanation.of(None, scan.ScanInterrupted(run_reason))
+        )
+    incomplete = None if tally.is_complete else scan.ScanIncomplete()
+    if tally.verdict is Verdict.FAILED:
+        explanation = Explanation.of(
+            None, scan.ScanFoundWeaknesses(tally.new_findings, tally.accepted_findings), incomplete
+        )
+    elif tally.verdict is Verdict.PASSED:
+        explanation = Explanation.of(
+            None, scan.ScanPassed(tally.passed_checks, tally.accepted_findings, tally.not_reached)
+        )
+    else:
+        explanation = Explanation.of(ReasonCategory.NO_EVIDENCE, incomplete or scan.ScanTestedNothing())
+    return Conclusion(TaskStatus.COMPLETED, tally.verdict, explanation)
 
 
 def aborted_for_steady_state(task: Task) -> bool:

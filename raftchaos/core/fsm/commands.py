@@ -30,7 +30,9 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.explore.findings import Findings
 from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.probe_counts import CountsUnderFaults
 from raftchaos.model.state.probe_failures import ProbeFailure
@@ -271,6 +273,20 @@ class EndSearch(LeaderCommand, frozen=True):
 
     id: str
     reason: str
+
+
+class FinishScan(Command, frozen=True):
+    """Record the summary of a scan's result, and revert its faults. The caller must be the scan's submitter."""
+
+    id: str
+    tally: ScanTally
+
+
+class AbandonScan(Command, frozen=True):
+    """End a scan without a result, because its node cannot continue it."""
+
+    id: str
+    obstacle: ScanObstacle
 
 
 class WatchRecovery(LeaderCommand, frozen=True):

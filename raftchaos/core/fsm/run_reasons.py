@@ -50,6 +50,8 @@ TARGET_RECOVERED: Final = "the target is serving again"
 """The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
 EXPLORATION_ENDED: Final = statuses.SEARCH_ENDED
 """A search for weak spots ended normally."""
+SCAN_FINISHED: Final = "the scan has finished"
+"""The client of a scan has delivered the result."""
 ENTRY_PROXY_LOST: Final = "no node with the entry proxy is left"
 """A search for weak spots lost all nodes that run the proxy in front of the service."""
 INTERNAL_ERROR: Final = "a bug in raftchaos ended the search; see the leader's log"
@@ -72,6 +74,9 @@ COUNTED_AS_LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOT_REQUESTED, NO
 
 RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
 """If a run ends for one of these reasons, a new run continues the step for the remaining time."""
+
+NORMAL_ENDS: Final = frozenset({EXPLORATION_ENDED, SCAN_FINISHED})
+"""The runs of searches and scans last until they are stopped for one of these reasons, and have then succeeded."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE_PASSED,

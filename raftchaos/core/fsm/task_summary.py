@@ -28,7 +28,7 @@ from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
 from raftchaos.model.explore.findings import Exploration, Findings
-from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.model.faults.proxy import EXPLORE, SCAN
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.request_names import first_url
@@ -154,6 +154,11 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     def reason(self) -> str:
         """The explanation as one line of text, as it appears in API responses and notifications."""
         return describe_explanation(self.explanation)
+
+    @property
+    def is_scan(self) -> bool:
+        """Whether the task was a scan. Its result is not in the summary, but in the record of the scan's node."""
+        return any(SCAN in step.faults for step in self.steps)
 
     @property
     def nodes_omitted(self) -> int:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.core.fsm.results import join_names
 from raftchaos.core.fsm.state import ClusterState
+from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.state.resolved import ResolvedFault
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
@@ -45,6 +46,11 @@ def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     return frozenset(
         fault.type if step.pod_rules else _key_with_matcher(fault) for step in matching_steps for fault in step.faults
     )
+
+
+def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
+    """Return whether runs with these conflict keys must not share a target. A scan may inject any type of fault."""
+    return SCAN in keys or SCAN in other_keys or not keys.isdisjoint(other_keys)
 
 
 def _key_with_matcher(fault: ResolvedFault) -> str:
@@ -81,6 +87,7 @@ class BlastRadius:
 
         - The number of nodes and pods that may have faults stays within the limits of every running task.
         - No two runs inject a fault with the same type and matcher into the same target.
+        - A scan shares its targets with no other run.
         - A sequential task is on one node at a time.
         - A node has at most one live run of each step.
         """
@@ -104,14 +111,13 @@ class BlastRadius:
         busy_targets = {
             target
             for other_run in self._runs
-            if other_run.node == node and not keys.isdisjoint(fault_keys(self.state, other_run) or keys)
+            if other_run.node == node and faults_conflict(keys, fault_keys(self.state, other_run) or keys)
             for target in other_run.targets
         }
         shared_targets = sorted(busy_targets.intersection(targets))
         if shared_targets:
-            return (
-                f"overlapping target: another run injects the same fault into {join_names(shared_targets, 3)} of {node}"
-            )
+            names = join_names(shared_targets, 3)
+            return f"overlapping target: another run injects a conflicting fault into {names} of {node}"
         task_runs = [other_run for other_run in self._runs if other_run.id.task == task.id]
         other_nodes = sorted(nodes_of(task_runs) - {node})
         if task.orchestration.mode is CoordinationMode.SEQUENTIAL and other_nodes:

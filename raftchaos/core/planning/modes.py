@@ -73,6 +73,8 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     task = progress.task
     if task.orchestration.explore is not None:
         return _plan_exploration(round_, progress)
+    if task.orchestration.is_scan:
+        return _plan_scan(round_, progress)
     commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
     if commands is not None:
         return commands
@@ -104,6 +106,18 @@ def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command
         if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and name in nodes and nodes[name].schedulable
     ]
     return _plan_attempts(round_, progress, due_attempts) if due_attempts else []
+
+
+def _plan_scan(round_: PlanningRound, progress: Progress) -> list[Command]:
+    """Plan the only run of a scan, and finish the task as soon as that run has ended.
+
+    The run is never repeated, because the client would miss the calls in between. The client has already evaluated the
+    service, so the task waits neither for samples nor for a recovery.
+    """
+    task = progress.task
+    if not progress.runs:
+        return _plan_attempts(round_, progress, [(0, node, node) for node in task.targets])
+    return [FinishTask(round_.state.term, task.id)] if progress.all_ended else []
 
 
 def _rollout_may_advance(round_: PlanningRound, progress: Progress) -> bool:

@@ -25,6 +25,7 @@ from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
 from raftchaos.core.ports.components import DryRunDetails, ProposalResult, ReplicaStatus, needs_new_cluster
+from raftchaos.core.ports.scan import ScanServices
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import NoQuorum, UsageError, error_from_code
 from raftchaos.hints import HINT_KEYS, Hint, RunCommand, decode_hint
@@ -366,6 +367,11 @@ class PeerServices(Protocol):
     @property
     def records(self) -> TaskRecords:
         """This peer's observations of tasks."""
+        ...
+
+    @property
+    def scans(self) -> ScanServices:
+        """The scans that run on this node."""
         ...
 
     # Reads

@@ -21,6 +21,7 @@ from msgspec import Struct
 from raftchaos import limits
 from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.model.api.cluster import Quorum
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.resolved import ResolvedStep
@@ -323,6 +324,15 @@ class ProxyControl(Protocol):
         Raises:
             ProxyUnavailable: If the data plane does not respond. The assignment may have arrived, and the report may be
                 lost.
+        """
+        ...
+
+    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
+        """Pass a message of a scan's client to the data plane.
+
+        Raises:
+            Refused: If a trial fault cannot be injected. The active ones are then unchanged.
+            ProxyUnavailable: If the data plane does not respond. The message may have arrived.
         """
         ...
 

@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from typing import Annotated, Any, Final, NamedTuple
 
-from msgspec import Meta
+from msgspec import Meta, to_builtins
 
 from raftchaos.address import HTTPS_PREFIX, parse_address, parse_port_range, parse_service, unix_socket_name
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.faults.proxy.scan import proxy_group
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.records.record import Record
 
@@ -140,6 +142,11 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
         return unix_socket_name(self.upstream) if self.is_temporary else None
 
     @property
+    def group(self) -> str:
+        """The name by which a scan targets this proxy together with all others of its owner, or "" if it has none."""
+        return proxy_group(self.owner) if self.owner else ""
+
+    @property
     def detects_pinning(self) -> bool:
         """Whether the proxy detects certificate pinning: clients that reject the proxy's certificate.
 
@@ -159,7 +166,7 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
     fault: Text
     """The fault's type."""
     proxy: Text
-    """The name of the proxy."""
+    """The name of the proxy. The fault `scan` may instead have the name of a group of proxies."""
     parameters: dict[str, Any]
     """The fault's parameters, with the names that experiment documents use."""
     seed: int
@@ -180,3 +187,12 @@ class FaultSpec(Record, frozen=True, forbid_unknown_fields=False):
         return (self.key, self.fault, self.proxy, self.seed, self.parameters) == (
             (other.key, other.fault, other.proxy, other.seed, other.parameters)
         )
+
+
+def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
+    """Encode parameters for the data plane, including the internal ones that users cannot set in an experiment.
+
+    The parameters that choose the proxy are left out, because `FaultSpec` has a separate field for the proxy.
+    """
+    encoded: dict[str, Any] = to_builtins(parameters)
+    return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}

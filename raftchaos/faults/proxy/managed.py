@@ -11,12 +11,9 @@ names the proxy. The *lease* is the time until which the node may keep faults ac
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any
-
-from msgspec import to_builtins
 
 from raftchaos.core.ports.components import ProxyControl
-from raftchaos.core.ports.proxy_spec import FaultSpec
+from raftchaos.core.ports.proxy_spec import FaultSpec, encode_for_proxy
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import CatalogueFault, EndedInjections, Fault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
@@ -24,8 +21,8 @@ from raftchaos.faults.kubernetes.inbound_redirect import PodRedirector
 from raftchaos.faults.proxy.bypass import BypassDetector
 from raftchaos.hints import RunCommand
 from raftchaos.model.catalog_text import explain_protocol_mismatch
-from raftchaos.model.faults.base import FaultType, Parameters
-from raftchaos.model.faults.proxy import proxy_fault_type
+from raftchaos.model.faults.base import FaultType
+from raftchaos.model.faults.proxy import SCAN, proxy_fault_type
 from raftchaos.model.faults.proxy_base import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
@@ -99,7 +96,8 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
                 "upstream), or use a TCP-level fault",
             )
         member_proxies = (member for name in selected for member in self._upstream_cluster_proxies().get(name, ()))
-        return tuple(PROXY_TARGET_PREFIX + name for name in sorted({*selected, *member_proxies}))
+        names = {*selected, *member_proxies, *parameters.target_groups()}
+        return tuple(PROXY_TARGET_PREFIX + name for name in sorted(names))
 
     def _requires_http(self, parameters: ProxyParameters) -> bool:
         return self._catalogue.protocol == "http" or (
@@ -127,7 +125,8 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
         if is_in_pod:
             await self._pod_redirector.acquire_proxy(target)
             self._injections_with_pod_proxy.add((key, target))
-        elif route := self._host.proxy_route(proxy_name):
+        # A scan judges only the calls that it has seen, so it need not spend time on looking for other clients.
+        elif self.type != SCAN and (route := self._host.proxy_route(proxy_name)):
             # Identify the clients first, because the fault may close their connections.
             detector = BypassDetector(*route, self._host.own_pids)
             await detector.start()
@@ -226,15 +225,6 @@ async def find_tls_passthrough_proxies(proxy: ProxyControl, faults: Iterable[Fau
     except RaftchaosError:
         return frozenset()
     return frozenset(name for name, stats in stats_by_proxy.items() if stats.tls and not stats.requests)
-
-
-def encode_for_proxy(parameters: Parameters) -> dict[str, Any]:
-    """Encode parameters for the data plane, including the internal ones that users cannot set in an experiment.
-
-    The parameters that choose the proxy are left out, because `FaultSpec` has a separate field for the proxy.
-    """
-    encoded: dict[str, Any] = to_builtins(parameters)
-    return {name: value for name, value in encoded.items() if value is not None and name not in ("proxy", "calls")}
 
 
 def data_plane_key(key: str, target: str) -> str:

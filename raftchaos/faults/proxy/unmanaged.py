@@ -31,10 +31,10 @@ from msgspec import ValidationError, convert
 from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.ports.components import ProxyControl
-from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec
+from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec, encode_for_proxy
 from raftchaos.core.ports.toxiproxy import RequestedFault
 from raftchaos.errors import FaultRefused, RaftchaosError, Refused
-from raftchaos.faults.proxy.managed import data_plane_key, encode_for_proxy
+from raftchaos.faults.proxy.managed import data_plane_key
 from raftchaos.faults.reaper.pid_watch import process_start_time
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.faults.runtime.injection import Injection, fault_seed

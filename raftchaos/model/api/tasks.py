@@ -18,6 +18,7 @@ from raftchaos import limits
 from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
 from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.impersonation import Impersonation
@@ -396,6 +397,9 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     """The settings of the search, if the task is a search for weak spots."""
     findings: Findings | None = None
     """The findings of the search so far. After the task has ended, some may be omitted; see `shed`."""
+    is_scan: bool = False
+    scan: StoredScan | None = None
+    """The result of a finished scan. Only the node on which the scan ran has it, but the report always includes it."""
 
 
 class Tasks(ApiResponse, frozen=True):

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Self
 
+from raftchaos.model.reasons.scan import ScanReason
 from raftchaos.model.reasons.search import ExperimentReason, SearchReason
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import Record
 
-AnyReason = ExperimentReason | SearchReason
+AnyReason = ExperimentReason | SearchReason | ScanReason
 """Any reason that an explanation can contain."""
 
 

@@ -18,7 +18,7 @@ from typing import Final, assert_never
 from raftchaos.model.explanations import CATEGORY_HEADINGS, explain_run_reason
 from raftchaos.model.explore.findings import HEADER_MISSING_MESSAGES, HeaderPropagation, UndecidedReason
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
+from raftchaos.model.reasons import assertions, execution, observations, scan, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
@@ -99,6 +99,8 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
         return _assertion(reason)
     if isinstance(reason, execution.ExecutionReason):
         return _execution(reason, plain)
+    if isinstance(reason, scan.ScanReason):
+        return _scan(reason, plain)
     if isinstance(reason, search.SearchObstacle):
         return _search_obstacle(reason, plain)
     if isinstance(reason, search.SearchGap):
@@ -736,6 +738,34 @@ def _sets(total: int, unit: search.SetUnit) -> str:
     if unit == "faultsAndPairs":
         return f"{_grouped(total)} faults and pairs"
     return _count(total, "fault")
+
+
+# ---- Scans
+
+
+def _scan(reason: scan.ScanReason, plain: bool) -> str:
+    match reason:
+        case scan.ScanFoundWeaknesses(new_findings, accepted_findings):
+            accepted = f", and {_count(accepted_findings, 'accepted one')}" if accepted_findings else ""
+            return f"the scan has {_count(new_findings, 'new finding')}{accepted}"
+        case scan.ScanPassed(passed_checks, accepted_findings, not_reached):
+            accepted = f", with {_count(accepted_findings, 'accepted finding')}" if accepted_findings else ""
+            untested = f"; the scan did not reach {_count(not_reached, 'part')}" if not_reached else ""
+            return f"the service passed {_count(passed_checks, 'check')}{accepted}{untested}"
+        case scan.ScanIncomplete():
+            return "the scan stopped before it had tried all faults"
+        case scan.ScanTestedNothing():
+            return "the scan could not complete any check"
+        case scan.ScanInterrupted(run_reason):
+            return f"the scan was interrupted: {_run_reason(run_reason, plain)}"
+        case scan.ScanClientLost():
+            return "the program that was running the scan stopped responding"
+        case scan.ScanTraceLost():
+            return "the proxy process restarted during the scan, so the recorded calls are incomplete"
+        case scan.ScanDisturbed(proxy):
+            return f"another fault was active on the proxy {_quoted(proxy)} during the scan"
+        case _:
+            assert_never(reason)
 
 
 # ---- Names and numbers

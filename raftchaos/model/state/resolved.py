@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.model.explore.findings import Exploration
 from raftchaos.model.faults.common import CommonParameters
+from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.spec.write_audit import protocol_of
@@ -433,6 +434,11 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
             if self.impersonation
             else self.steps
         )
+
+    @property
+    def is_scan(self) -> bool:
+        """Whether this is a scan. It has a single step, in which a client chooses the faults from moment to moment."""
+        return self.steps[0].faults[0].type == SCAN
 
     @property
     def targets_pods(self) -> bool:

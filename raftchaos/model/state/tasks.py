@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from raftchaos.model.explore.findings import ExplorationRecord
 from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe, seed_of_name
@@ -91,6 +92,12 @@ class Task(Record, frozen=True):
     """The progress of the exploration, if the task is one."""
     response_baselines: TaskBaselines | None = None
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
+    scan_tally: ScanTally | None = None
+    """The summary of a scan's result, once its client has delivered it."""
+
+    def is_submitted_by(self, name: str, token_id: str) -> bool:
+        """Return whether the caller with this name and token has submitted the task."""
+        return (self.submitted_by, self.token_id) == (name, token_id)
 
     @property
     def seed(self) -> int:

@@ -14,4 +14,5 @@ structural error has no model. `raftchaos.model.loader` is the public entry poin
 - `faults` resolves the faults of scenarios and steps, and defines `ValidationContext`.
 - `probes` resolves probes and hooks, and checks assertions.
 - `steps` handles conditions, nested experiments and pod targets.
+- `trial_faults` applies the rules for faults to those that a scan injects. It is the only module that raises errors.
 """

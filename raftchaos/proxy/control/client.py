@@ -26,6 +26,7 @@ from raftchaos import limits
 from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.files import short_socket_path
 from raftchaos.model.proxy_statistics import ProxyStatistics
@@ -329,6 +330,10 @@ class ProxyClient:
             sent_at: The time of sending (CLOCK_BOOTTIME, seconds), at which the assignment's lifetime starts.
         """
         return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
+
+    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
+        """Renew a scan, and replace its trial faults and fetch its trace if the command is an exchange."""
+        return await self.call("scan", command, ScanReply)
 
     async def telemetry(self) -> Telemetry:
         """Return the traffic buckets and log lines since the last call, and the traffic totals since the start.

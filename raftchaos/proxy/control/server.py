@@ -25,6 +25,7 @@ from msgspec import ValidationError
 from raftchaos import limits, logs
 from raftchaos._version import VERSION
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
+from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
 from raftchaos.files import short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all
@@ -232,6 +233,10 @@ class ControlServer:
     async def _do_exchange(self, argument: TrialExchange, fds: list[int]) -> HandlerResult:
         """Accept new trials (requests with chosen faults) from a search, and return the outcomes of earlier ones."""
         return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
+
+    async def _do_scan(self, argument: ScanCommand, fds: list[int]) -> HandlerResult:
+        """Renew a scan, and replace its trial faults and return its trace if the command is an exchange."""
+        return self._data_plane.exchange_scan(argument), []
 
     async def _do_cells(self, argument: None, fds: list[int]) -> HandlerResult:
         """Return the unsent per-second traffic statistics ("cells") and log lines, along with the traffic totals."""

@@ -30,6 +30,7 @@ from raftchaos.clock import Backoff, Clock
 from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.core.stats.traffic_totals import TrafficTotals
 from raftchaos.errors import HostEnvironmentError, ProxyUnavailable, RaftchaosError
 from raftchaos.model.proxy_statistics import ProxyStatistics
@@ -547,6 +548,10 @@ class ProxySupervisor:
             ProxyUnavailable: The proxy process does not respond.
         """
         return await self._require_client().exchange(key_prefix, assignment, self._clock.boot())
+
+    async def exchange_scan(self, command: ScanCommand) -> ScanReply:
+        """Pass a message of a scan's client to the proxy process. Raises Refused or ProxyUnavailable."""
+        return await self._require_client().exchange_scan(command)
 
     # ---- Proxies
 

@@ -361,6 +361,10 @@ class TrafficFault(ABC):
         """Return the faults to attach to connections now. A composite fault returns its components."""
         return (self,)
 
+    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
+        """Return the faults to attach to the connections of one proxy. A fault on several proxies overrides this."""
+        return self.active_parts(now)
+
     def next_switch_at(self, now: float) -> float:
         """Return the time at which `active_parts` will next change by itself."""
         return NEVER

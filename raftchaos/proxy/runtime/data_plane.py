@@ -22,17 +22,21 @@ from raftchaos import limits
 from raftchaos.clock import Clock
 from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
+from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import UnsupportedFormat, UsageError
+from raftchaos.model.faults.proxy.scan import is_proxy_group
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.proxy.faults.explore import Explore
+from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.proxy.runtime.listener import TcpResetCounter
 from raftchaos.proxy.runtime.proxy import ProxyServer
+from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import TimerHeap
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
@@ -84,6 +88,7 @@ class DataPlane:
             _close_all(sockets)
             if spec.is_temporary and existing_proxy.spec.listen == spec.listen:
                 existing_proxy.set_upstream(spec)
+                self._update_faults(existing_proxy, self.clock.boot())  # A new owner may have a scan.
             elif existing_proxy.spec != spec:
                 raise UsageError(f"proxy {spec.name} already exists with different settings")
             return existing_proxy.address
@@ -101,6 +106,8 @@ class DataPlane:
         proxy = ProxyServer(spec, sockets, self, port_map)
         await proxy.start()
         self.proxies[spec.name] = proxy
+        if spec.group:  # The proxy joins a running scan before its owner learns its address.
+            self._update_faults(proxy, self.clock.boot())
         return proxy.address
 
     async def remove_proxy(self, name: str) -> None:
@@ -156,19 +163,36 @@ class DataPlane:
         for active_fault in self.fault_table.faults_of_run(key_prefix):
             if isinstance(active_fault.fault, Explore):
                 reports.append(active_fault.fault.exchange(assignment, now, sent_at))
-                self._apply_global_fault(active_fault.spec.proxy, now)
+                self._apply_changed_parts(active_fault.spec.proxy, now)
         return merge_reports(reports)
 
-    def _apply_global_fault(self, name: str, now: float) -> None:
-        """Update the proxy `name` after an assignment, which may have started or ended a global fault.
+    def exchange_scan(self, command: ScanCommand) -> ScanReply:
+        """Carry out a command of a scan. Raises FaultRefused or UsageError, and then leaves its faults unchanged."""
+        now = self.clock.boot()
+        self.fault_table.expire(now)
+        entries = self.fault_table.faults_of_run(command.key_prefix)
+        scans = {entry.spec.proxy: entry.fault for entry in entries if isinstance(entry.fault, Scan)}
+        targets = [
+            ScanTarget(scan, {proxy.spec.name: proxy.spec for proxy in self._proxies_of(target)})
+            for target, scan in scans.items()
+        ]
 
-        A *global fault* affects all traffic of the proxy. Such faults rarely change, so the proxy's connections are
-        updated only if its list of faults has changed.
+        def update_proxies() -> None:
+            for target in scans:
+                self._apply_changed_parts(target, now)
+
+        return execute_scan_command(targets, command, now, update_proxies)
+
+    def _apply_changed_parts(self, target: str, now: float) -> None:
+        """Update a proxy or a group of proxies after a composite fault may have changed its parts.
+
+        That happens many times per second, so the connections are updated only if their list of faults has changed.
         """
-        if self.proxies[name].injected_faults != self.fault_table.faults_on(name, now):
-            self._on_faults_changed(name)
-        elif name in self._pulse_timers:
-            self._schedule_pulse(name, now)
+        for proxy in self._proxies_of(target):
+            faults = self.fault_table.faults_on(proxy.spec.name, now, proxy.spec.group)
+            if faults != proxy.injected_faults:
+                proxy.set_faults(faults)
+        self._schedule_pulse(target, now)
 
     def stats(self) -> dict[str, ProxyStatistics]:
         """Return the counters of each proxy, by name."""
@@ -222,16 +246,32 @@ class DataPlane:
         self.timers.close()
         self.splices.close()
 
-    def _bind_to_proxy(self, fault: TrafficFault, name: str) -> None:
-        fault.bind_to_proxy(self.proxies[name].spec)
+    def _proxies_of(self, target: str) -> list[ProxyServer]:
+        """Return the proxy with this name if it exists, or the members of the group with this name."""
+        if is_proxy_group(target):
+            return [proxy for proxy in self.proxies.values() if proxy.spec.group == target]
+        return [self.proxies[target]] if target in self.proxies else []
 
-    def _on_faults_changed(self, name: str) -> None:
-        proxy = self.proxies.get(name)
-        if proxy is not None:
-            # Use the same time for both calls. Otherwise, a pulse that switches between them would be missed.
-            now = self.clock.boot()
-            proxy.set_faults(self.fault_table.faults_on(name, now))
-            self._schedule_pulse(name, now)
+    def _bind_to_proxy(self, fault: TrafficFault, target: str) -> None:
+        for proxy in self._proxies_of(target):
+            fault.bind_to_proxy(proxy.spec)
+
+    def _on_faults_changed(self, target: str) -> None:
+        # Use the same time throughout. Otherwise, a pulse that switches in between would be missed.
+        now = self.clock.boot()
+        for proxy in self._proxies_of(target):
+            self._update_faults(proxy, now)
+        self._schedule_pulse(target, now)
+
+    def _update_faults(self, proxy: ProxyServer, now: float) -> None:
+        """Apply the current faults to a proxy. A scan gives way to any other fault, which would falsify its results."""
+        name = proxy.spec.name
+        entries = self.fault_table.entries_on(name, proxy.spec.group)
+        if len(entries) > 1:
+            for entry in entries:
+                if isinstance(entry.fault, Scan):
+                    entry.fault.on_other_fault(name)
+        proxy.set_faults(self.fault_table.faults_on(name, now, proxy.spec.group))
 
     def _schedule_pulse(self, name: str, now: float) -> None:
         """Set the timer for the next time at which a proxy's faults switch on or off after `now`."""

@@ -24,6 +24,7 @@ from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.base import Pulse
+from raftchaos.model.faults.proxy.scan import is_proxy_group
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.stats.effects import Effects, merge_effects
 
@@ -119,13 +120,20 @@ class FaultTable:
 
     # ---- Queries
 
-    def faults_on(self, proxy: str, now: float) -> list[TrafficFault]:
+    def entries_on(self, *targets: str) -> list[ActiveFault]:
+        """Return the faults on these proxies or groups of proxies, oldest first."""
+        return [entry for entry in self._active.values() if entry.spec.proxy in targets]
+
+    def faults_on(self, proxy: str, now: float, group: str = "") -> list[TrafficFault]:
         """Return the faults that are switched on at a proxy, with composite faults replaced by their active parts.
 
         The faults are sorted by their `order` attribute, and then by time of injection.
+
+        Args:
+            group: The group to which the proxy belongs, if any. The faults on that group are included.
         """
-        faults = [entry.fault for entry in self._active.values() if entry.spec.proxy == proxy and entry.is_on(now)]
-        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.active_parts(now)]
+        faults = [entry.fault for entry in self.entries_on(proxy, group) if entry.is_on(now)]
+        return [part for fault in sorted(faults, key=lambda fault: fault.order) for part in fault.parts_on(proxy, now)]
 
     def faults_of_run(self, key_prefix: str) -> list[ActiveFault]:
         """Return the active faults of a *run*, which is one step of an experiment on this node.
@@ -243,7 +251,7 @@ class FaultTable:
             return
         if spec.key in self._ended_keys:
             raise FaultRefused(f"{spec.key} has already ended and cannot be injected again")
-        if spec.proxy not in proxies:
+        if spec.proxy not in proxies and not is_proxy_group(spec.proxy):
             raise FaultRefused(f"there is no proxy {spec.proxy!r} on this node")
         fault_class = self._fault_classes.get(spec.fault)
         if fault_class is None:

@@ -35,15 +35,18 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.scans import ExchangeAnswer
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
 TERM = 3
 DIRECTORY = "d" * 32
 Document = dict[str, Any]
-FAULTS = ["http_error", "latency", "reset_peer"]
+FAULTS = ["http_error", "latency", "reset_peer", "scan"]
 
 
 class SharedLog:
@@ -84,6 +87,22 @@ class UnavailableAnalyst:
         raise AnalystUnavailable("it is a fake")
 
 
+class FakeScans:
+    """Scans whose proxies see no calls."""
+
+    async def open(self, task_id: str) -> None:
+        pass
+
+    async def exchange(self, task_id: str, sequence: int, faults: Sequence[TrialFault]) -> ExchangeAnswer:
+        return ExchangeAnswer(Trace(affected={fault.id: 0 for fault in faults}))
+
+    async def renew(self, task_id: str) -> None:
+        pass
+
+    async def finish(self, task_id: str, scan: StoredScan) -> None:
+        pass
+
+
 class FakePeer:
     """Implements `PeerServices`. Writes raise `error` if it is set, and fail if `quorum` is false."""
 
@@ -93,6 +112,7 @@ class FakePeer:
         self.machine = ReplicatedState()
         self.feed = EventFeed(self.machine.events)
         self.analyst: AnalystServices = UnavailableAnalyst()
+        self.scans = FakeScans()
         self.quorum = True
         self.lagging = False
         self.live = True

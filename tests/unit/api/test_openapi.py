@@ -21,6 +21,7 @@ from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 
 JOIN_REQUEST = {"name": "node-4", "directory": "e" * 32, "raftAddress": "h:1", "apiAddress": "h:2"}
+TRIAL_FAULT = {"id": "reset", "proxy": "payments", "type": "reset_peer"}
 PROXY = {"name": "orders", "listen": "127.0.0.1:9000", "upstream": "127.0.0.1:9001", "certificate": "/a", "key": "/b"}
 
 
@@ -54,6 +55,10 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/tasks/{id}/pause"): ("new", None),
         ("POST", "/tasks/{id}/resume"): ("new", None),
         ("POST", "/tasks/{id}/approve"): ("careful", None),
+        ("POST", "/scans"): ("", {"name": "shop", "proxies": ["payments"], "id": "scan"}),
+        ("POST", "/scans/{id}/exchange"): ("scan", {"sequence": 1, "faults": [TRIAL_FAULT]}),
+        ("POST", "/scans/{id}/renew"): ("scan", None),
+        ("POST", "/scans/{id}/finish"): ("scan", {"scan": {"result": {}}}),
         ("GET", "/tasks"): ("", None),
         ("GET", "/tasks/{id}"): ("ended", None),
         ("GET", "/tasks/{id}/report"): ("ended", None),

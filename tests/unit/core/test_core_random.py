@@ -25,7 +25,9 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
 from raftchaos.model.explore.findings import Candidate, Exploration, Findings
 from raftchaos.model.reasons.explanation import Explanation
+from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
+from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import BreachLocation, Evaluation
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.probe_counts import CountsUnderFaults
@@ -390,6 +392,8 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
     Findings: st.fixed_dictionaries({"failed": st.integers(0, 3), "turn": st.none() | st.integers(0, 3)}),
+    ScanTally: st.builds(ScanTally, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
+    ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
     Schedule: st.fixed_dictionaries(
         {
             "name": st.sampled_from(["nightly", "hourly"]),

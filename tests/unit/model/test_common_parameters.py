@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import convert
 
-from raftchaos.faults.proxy.managed import encode_for_proxy
+from raftchaos.core.ports.proxy_spec import encode_for_proxy
 from raftchaos.model.faults.base import Every, Pulse
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type

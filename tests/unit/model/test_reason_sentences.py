@@ -7,7 +7,7 @@ from typing import get_args
 import pytest
 
 from raftchaos.model.explore.findings import HeaderPropagation, UndecidedReason
-from raftchaos.model.reasons import assertions, execution, observations, search, steady_state
+from raftchaos.model.reasons import assertions, execution, observations, scan, search, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
@@ -422,6 +422,14 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         search.BystandersSuffered(None, (NO_ANSWER,), "latency at db"),
         f"requests without an injected fault were affected while all requests had latency at db: {NO_ANSWER_TEXT}",
     ),
+    (scan.ScanFoundWeaknesses(2, 1), "the scan has 2 new findings, and 1 accepted one"),
+    (scan.ScanPassed(9, 1, 2), "the service passed 9 checks, with 1 accepted finding; the scan did not reach 2 parts"),
+    (scan.ScanIncomplete(), "the scan stopped before it had tried all faults"),
+    (scan.ScanTestedNothing(), "the scan could not complete any check"),
+    (scan.ScanInterrupted("peerRestarted"), "the scan was interrupted: peerRestarted"),
+    (scan.ScanClientLost(), "the program that was running the scan stopped responding"),
+    (scan.ScanTraceLost(), "the proxy process restarted during the scan, so the recorded calls are incomplete"),
+    (scan.ScanDisturbed("db"), "another fault was active on the proxy 'db' during the scan"),
 ]
 
 

@@ -33,7 +33,7 @@ def send_request(driver: EngineDriver, *lines: str) -> bytes:
 
 
 def test_the_explore_type_is_internal_and_rejects_unsuitable_candidates() -> None:
-    assert {*ALL_PROXY_FAULTS} - {*FAULTS} == {*INTERNAL_FAULTS} == {"explore"}
+    assert {*ALL_PROXY_FAULTS} - {*FAULTS} == {*INTERNAL_FAULTS} == {"explore", "scan"}
     assert {*PROXY_FAULTS} - {*GLOBAL_FAULT_TYPES} >= {"connection_limit", "connection_refused", "tls_handshake"}
     for type_ in GLOBAL_FAULT_TYPES:
         explore("stock", candidate(type_, everybody=True))

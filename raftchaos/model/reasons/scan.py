@@ -1,0 +1,58 @@
+"""Reasons that state the result of a scan, or why it has none.
+
+The *client* of a scan is the program that chooses its faults and sends its requests, such as `raftchaos scan`.
+"""
+
+from __future__ import annotations
+
+from raftchaos.model.reasons.base import BaseReason
+
+
+class ScanFoundWeaknesses(BaseReason, frozen=True):
+    """The scan has findings that the user has not accepted."""
+
+    new_findings: int
+    accepted_findings: int
+
+
+class ScanPassed(BaseReason, frozen=True):
+    """The scan ran all of its trials, and has no new finding."""
+
+    passed_checks: int
+    accepted_findings: int
+    not_reached: int
+
+
+class ScanIncomplete(BaseReason, frozen=True):
+    """The client stopped before it had run all trials."""
+
+
+class ScanTestedNothing(BaseReason, frozen=True):
+    """No check of the scan has a result."""
+
+
+class ScanInterrupted(BaseReason, frozen=True):
+    """The scan's run ended before the client had delivered a result."""
+
+    run_reason: str
+
+
+class ScanClientLost(BaseReason, frozen=True):
+    """The client did not renew the scan in time."""
+
+
+class ScanTraceLost(BaseReason, frozen=True):
+    """The proxy process restarted, and lost the scan's faults and the calls that it had recorded."""
+
+
+class ScanDisturbed(BaseReason, frozen=True):
+    """A fault that does not belong to the scan was active on one of its proxies."""
+
+    proxy: str
+
+
+ScanObstacle = ScanClientLost | ScanTraceLost | ScanDisturbed
+"""Any reason for which a node gives up a scan."""
+
+ScanReason = ScanFoundWeaknesses | ScanPassed | ScanIncomplete | ScanTestedNothing | ScanInterrupted | ScanObstacle
+"""Any reason that is specific to a scan."""

@@ -1,0 +1,193 @@
+"""Tests of scans on a real peer, through the client's `ScanSession`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+
+import psutil
+import pytest
+
+from raftchaos.client import Client, Credentials, ScanSession
+from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
+from raftchaos.model.scan.results import CheckName, Finding, PassedCheck, ScanResult, Severity, StillWaiting
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.model.scan.verdict import StoredScan
+from raftchaos.model.state.roles import Role
+from raftchaos.model.state.statuses import TaskStatus, Verdict
+from raftchaos.subprocesses.local_peer import PeerProcess
+from tests.support.services.ok_service import get_status, ok_service
+
+UNAVAILABLE = TrialFault("down", "web", "http_error", {"statusCode": 503})
+HANG = TrialFault("hang", "web", "blackhole", {"call": {"name": "GET /cart"}})
+CLEAN = ScanResult(passed=(PassedCheck(CheckName.RECOVERY, "GET /", "web"),))
+TIMEOUT = Finding("timeout:web", CheckName.TIMEOUT, Severity.MEDIUM, ("GET /",), "web", (), (HANG,), StillWaiting(10))
+
+
+@pytest.fixture(scope="module")
+def peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PeerProcess]:
+    process = PeerProcess("n1", tmp_path_factory.mktemp("peer"))
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        runner.run(process.start())
+        try:
+            runner.run(process.wait_ready())
+            yield process
+        finally:
+            runner.run(process.stop())
+
+
+@pytest.fixture
+async def client(peer: PeerProcess) -> AsyncIterator[Client]:
+    async with Client([peer.listen]) as client:
+        yield client
+
+
+@pytest.fixture
+async def web(client: Client) -> AsyncIterator[str]:
+    """The address of the proxy "web", in front of a service that answers every request."""
+    async with ok_service() as upstream:
+        yield (await client.add_proxy("web", "127.0.0.1:0", upstream)).listen
+        for task in (await client.tasks()).tasks:
+            await client.wait(task.id, timeout=30)
+        await client.remove_proxy("web")
+
+
+async def held_request(session: ScanSession, address: str) -> asyncio.Task[int]:
+    """Send a request, and return once `HANG` has affected it."""
+    await session.exchange([HANG])
+    request = asyncio.create_task(get_status(address))
+    async with asyncio.timeout(30):
+        while not (await session.exchange([HANG])).affected["hang"]:
+            continue
+    return request
+
+
+async def end_cause(session: ScanSession) -> ScanEndCause:
+    with pytest.raises(ScanEnded) as raised:
+        await session.exchange([UNAVAILABLE])
+    return raised.value.cause
+
+
+async def test_a_scan_injects_records_and_stores_its_result(client: Client, web: str) -> None:
+    result = ScanResult(findings=(TIMEOUT,))
+    async with await client.start_scan(["web"], "shop") as session:
+        await session.exchange([UNAVAILABLE])
+        assert await get_status(web) == 503
+        trace = await session.exchange([UNAVAILABLE])
+        assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
+        assert trace.affected == {"down": 1}
+        task = await session.finish(result)
+    assert (task.status, task.verdict, session.end_error) == (TaskStatus.COMPLETED, Verdict.FAILED, None)
+    assert await get_status(web) == 200
+    assert (await client.task(task.id)).scan == StoredScan(result)
+    assert (await client.report(task.id, anomalies=False)).task.scan == StoredScan(result)
+    with pytest.raises(Refused):
+        await client.rerun(task.id)
+
+
+async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> None:
+    async with (
+        ok_service() as upstream,
+        client.temporary_proxies() as proxies,
+        await client.start_scan(owner=proxies.owner) as session,
+    ):
+        proxy = await proxies.open("late", upstream)
+        assert await get_status(proxy.listen) == 200
+        trace = await session.exchange([TrialFault("down", proxy.name, "http_error", {"statusCode": 503})])
+        assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
+        assert await get_status(proxy.listen) == 503
+        task = await session.finish(ScanResult(findings=(TIMEOUT,)), accepted={TIMEOUT.fingerprint})
+    assert task.verdict is Verdict.PASSED
+
+
+async def test_a_canceled_exchange_loses_no_calls(client: Client, web: str) -> None:
+    async with await client.start_scan(["web"]) as session:
+        await get_status(web)
+        exchange = asyncio.create_task(session.exchange([]))
+        await asyncio.sleep(0)  # This lets the exchange send its request.
+        exchange.cancel()
+        await asyncio.wait([exchange])
+        assert [call.name for call in (await session.exchange([])).calls] == ["connect", "GET /cart"]
+    assert (await client.wait(session.task_id, timeout=30)).status is TaskStatus.CANCELLED
+
+
+async def test_invalid_trial_faults_are_refused_and_the_scan_continues(client: Client, web: str) -> None:
+    invalid_faults = [
+        TrialFault("x", "web", "scan"),
+        TrialFault("x", "web", "process_kill"),
+        TrialFault("x", "web", "latency", {"latencyMs": -1}),
+        TrialFault("x", "web", "latency", {"latencyMs": 1, "order": 1}),
+        TrialFault("x", "web", "latency", {"latencyMs": 1, "proxy": "other"}),
+        TrialFault("x", "web", "latency", {"latencyMs": 1, "match": None}),
+        TrialFault("x", "other", "reset_peer"),
+        UNAVAILABLE,
+    ]
+    async with await client.start_scan(["web"]) as session:
+        for fault in invalid_faults:
+            with pytest.raises(UsageError):
+                await session.exchange([UNAVAILABLE, fault])
+        assert await get_status(web) == 200
+        assert (await session.finish(CLEAN)).verdict is Verdict.PASSED
+
+
+async def test_only_the_submitter_continues_a_scan(peer: PeerProcess, client: Client, web: str) -> None:
+    token = await client.create_token("bob", Role.OPERATOR)
+    async with (
+        await client.start_scan(["web"]) as session,
+        Client([peer.listen], credentials=Credentials.of(token.token)) as other_client,
+    ):
+        intruder = ScanSession(other_client._transport, session.task_id)
+        with pytest.raises(ScanEnded) as raised:
+            await intruder.exchange([UNAVAILABLE])
+        assert isinstance(raised.value.__cause__, Forbidden)
+        assert await get_status(web) == 200
+        with pytest.raises(Refused):
+            await other_client.start_scan(["web"])
+        assert (await session.finish(CLEAN)).verdict is Verdict.PASSED
+
+
+async def test_a_halt_releases_held_calls_and_the_client_learns_why(client: Client, web: str) -> None:
+    async with await client.start_scan(["web"]) as session:
+        request = await held_request(session, web)
+        await client.halt("enough")
+        try:
+            assert await request == 200
+            assert await end_cause(session) is ScanEndCause.HALTED
+            await client.wait(session.task_id, timeout=30)
+            with pytest.raises(Halted):
+                await client.start_scan(["web"])
+        finally:
+            await client.resume()
+        task = await session.finish(CLEAN)
+    assert (task.status, task.verdict, task.scan) == (TaskStatus.HALTED, Verdict.INCONCLUSIVE, None)
+
+
+async def test_the_client_learns_of_a_cancellation(client: Client, web: str) -> None:
+    async with await client.start_scan(["web"]) as session:
+        await client.cancel(session.task_id)
+        assert await end_cause(session) is ScanEndCause.CANCELED
+
+
+async def test_a_scan_without_a_client_ends_while_an_idle_session_renews_its_own(client: Client, web: str) -> None:
+    async with await client.start_scan(owner="idle") as idle_session:
+        abandoned = await client.start_scan(["web"])  # It is never entered, so nothing renews it.
+        request = await held_request(abandoned, web)
+        assert await request == 200
+        task = await client.wait(abandoned.task_id, timeout=30)
+        assert (task.verdict, task.reasons[0].code) == (Verdict.INCONCLUSIVE, "scanClientLost")
+        assert await end_cause(abandoned) is ScanEndCause.CLIENT_LOST
+        assert (await idle_session.finish(CLEAN)).verdict is Verdict.PASSED
+
+
+async def test_a_restart_of_the_proxy_process_makes_the_scan_inconclusive(
+    peer: PeerProcess, client: Client, web: str
+) -> None:
+    async with await client.start_scan(["web"]) as session:
+        (proxy_process,) = (
+            child for child in psutil.Process(peer.pid).children() if "raftchaos.proxy" in child.cmdline()
+        )
+        proxy_process.kill()
+        await session.finish(CLEAN)
+    assert session.end_error is not None
+    assert session.end_error.cause is ScanEndCause.TRACE_LOST
+    assert (await client.wait(session.task_id, timeout=30)).verdict is Verdict.INCONCLUSIVE
