@@ -1,7 +1,8 @@
 """The local peer (a raftchaos server) that commands start in the background for a user who has no cluster.
 
 The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
-user's service is connected to the peer's proxies.
+user's service is connected to the peer's proxies. Until the user has been told about it, the peer is *provisional*: it
+stops if the command fails, is interrupted or is killed.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
@@ -12,15 +13,16 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import importlib
 import os
 import re
 import shlex
 import socket
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from subprocess import TimeoutExpired
+from subprocess import PIPE, TimeoutExpired
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -58,6 +60,38 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
     """
+    with provisional_peer(peers, files, no_start_reason=no_start_reason) as addresses:
+        return addresses
+
+
+@contextlib.contextmanager
+def provisional_peer(
+    peers: str, files: Sequence[Path], *, no_start_reason: str = "", preload: str = "raftchaos.client"
+) -> Iterator[str]:
+    """Yield what `ensure_peer` returns. A peer that this starts keeps running only if the block ends without an error.
+
+    Args:
+        preload: A slow module that the block needs. It is imported while the peer starts.
+    """
+    with contextlib.ExitStack() as stack:
+
+        def start_peer(settings: PeerSettings, config: Path | None) -> None:
+            stack.enter_context(_started_peer(settings, config, preload))
+
+        yield _find_or_start_peer(peers, files, no_start_reason, start_peer)
+
+
+def project_secret_dir(files: Sequence[Path]) -> Path:
+    """Return the directory in which the local peer of the project with these files has its secrets."""
+    from raftchaos.config import peer_settings, read_config
+
+    config = _find_config(files)
+    return peer_settings({}, read_config(config) if config is not None else {}).secret_dir
+
+
+def _find_or_start_peer(
+    peers: str, files: Sequence[Path], no_start_reason: str, start_peer: Callable[[PeerSettings, Path | None], None]
+) -> str:
     peers_given = click.get_current_context().get_parameter_source("peers") is not click.core.ParameterSource.DEFAULT
     if peers_given or _has_cluster_credentials():
         return peers
@@ -91,7 +125,7 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
             raise Refused(
                 f"no peer is running, and {settings.name} {reason}", hint=f"start it yourself: {start_command}"
             )
-        _start_peer(settings, config)
+        start_peer(settings, config)
     return settings.listen
 
 
@@ -202,8 +236,9 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
     return ""
 
 
-def _start_peer(settings: PeerSettings, config: Path | None) -> None:
-    """Start the peer, wait until it is ready, and print how to stop it.
+@contextlib.contextmanager
+def _started_peer(settings: PeerSettings, config: Path | None, preload: str) -> Iterator[None]:
+    """Start the peer and wait until it is ready. If the block succeeds, keep the peer and print how to stop it.
 
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
@@ -217,27 +252,35 @@ def _start_peer(settings: PeerSettings, config: Path | None) -> None:
         process = spawn.start(
             spawn.python_command(*arguments),
             spawn.inherited_environment(),
+            stdin=PIPE,
+            bufsize=0,
             stdout=log,
             stderr=log,
             start_new_session=True,
             cwd=Path.cwd(),
         )
+    assert process.stdin is not None
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
-        import raftchaos.cli.runner
-        import raftchaos.client  # noqa: F401
+        importlib.import_module("raftchaos.cli.runner")
+        importlib.import_module(preload)
 
         deadline = time.monotonic() + READY_TIMEOUT
         while not responds_ok(settings.listen, "/readyz"):
             if process.poll() is not None or time.monotonic() > deadline:
                 raise _startup_error(settings.name, log_path)
             time.sleep(_POLL_INTERVAL_SECONDS)
+        yield
+        with contextlib.suppress(BrokenPipeError):  # The peer was stopped meanwhile.
+            process.stdin.write(b"keep")
     # This includes Ctrl-C. The user has not been told about the peer yet, so it must not be left running.
     except BaseException:
         process.terminate()
         with contextlib.suppress(TimeoutExpired):
             process.wait(STOP_TIMEOUT)  # Otherwise the next command would find the peer's ports in use.
         raise
+    finally:
+        process.stdin.close()
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     detail = f": {proxy_list}" if proxy_list else ""
     message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"

@@ -40,6 +40,7 @@ from raftchaos.hints import DidYouMean, Hint, RunCommand
 EXIT_OUTPUT_CLOSED = 141  # Shells report 128 + SIGPIPE when the reader of a program's output has exited.
 
 COMMON_COMMANDS: dict[str, str] = {
+    "scan": "Find the weaknesses of your service, without any configuration.",
     "init": "Write the first experiments for your service.",
     "peer": "Run a peer on this machine, alone or in a cluster.",
     "run": "Run experiments from files.",
@@ -155,6 +156,7 @@ def cli() -> None:
 
     \b
     Examples:
+      raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app
       raftchaos init                       write the first experiments for your service
       raftchaos run experiment.yaml --wait
       raftchaos halt                       revert every fault at once

@@ -5,6 +5,10 @@ A *peer* is a raftchaos server: it takes part in the cluster, runs proxies, and 
 
 from __future__ import annotations
 
+import os
+import signal
+import sys
+import threading
 from pathlib import Path
 
 import click
@@ -100,7 +104,12 @@ from raftchaos.config import (
     type=click.Path(path_type=Path),
     help="YAML file with these options, `proxies: [{name, listen, upstream}]` and `notifiers`; flags override it.",
 )
-@click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
+@click.option(
+    "--for-run",
+    is_flag=True,
+    hidden=True,
+    help="Set by a command that submits a task right away. The peer stops if standard input ends without any data.",
+)
 def command(config: Path | None, for_run: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
@@ -122,5 +131,13 @@ def command(config: Path | None, for_run: bool, **flags: object) -> int:
 
     from raftchaos.peer import run_peer
 
+    if for_run:
+        threading.Thread(target=_stop_unless_kept, name="provisional", daemon=True).start()
     # With `eager`, the peer starts its child processes right away instead of on demand.
     return run_peer(settings, eager=for_run)
+
+
+def _stop_unless_kept() -> None:
+    """Stop this peer if the command that started it ends without keeping it (see `raftchaos.cli.local_peer`)."""
+    if not os.read(sys.stdin.fileno(), 1):
+        os.kill(os.getpid(), signal.SIGTERM)

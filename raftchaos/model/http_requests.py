@@ -2,7 +2,7 @@
 
 A request can *capture* a value from its response, and later requests insert that value with a *placeholder* such as
 `${token}`. A *secret* is a file on the peer that sends the request, and `{valueFrom: NAME}` refers to it (see
-`raftchaos.probes.secret_files`).
+`raftchaos.probes.secret_files`). The placeholders `${unique}` and `${uuid}` get generated values.
 
 Probes and loads declare these fields in their own classes. Both convert them to a `RequestPlan`, which holds the rules
 that involve several fields, and which `raftchaos.probes.http.session` executes.
@@ -35,6 +35,10 @@ from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Missi
 _CAPTURE_NAME: Final = r"[A-Za-z_][A-Za-z0-9_]{0,62}"
 PLACEHOLDER: Final = re.compile(rf"\$\{{({_CAPTURE_NAME})\}}")
 """The pattern of a placeholder. Its group is the name of the captured value."""
+UNIQUE_NAME: Final = "unique"
+"""The name of the placeholder for a short word that is new in each pass through the requests."""
+UUID_NAME: Final = "uuid"
+"""The name of the placeholder for a UUID that is new in each pass through the requests."""
 SECRET_KEY: Final = "valueFrom"
 """The key of an object in a JSON body that stands for a secret."""
 FIELDS_WITH_SECRETS: Final = ("headers", "form", "body", "login", "sequence", "ledger")
@@ -302,7 +306,7 @@ class RequestPlan(NamedTuple):
 
 def _validate_captured(templates: Sequence[str], captured_names: set[str]) -> Violation | None:
     used_names = {name for template in templates for name in PLACEHOLDER.findall(template)}
-    if missing_names := sorted(used_names - captured_names):
+    if missing_names := sorted(used_names - captured_names - {UNIQUE_NAME, UUID_NAME}):
         return FieldConflict(
             f"an earlier request that captures {missing_names[0]}, because ${{{missing_names[0]}}} is used"
         )

@@ -12,6 +12,7 @@ A file holds one line of printable ASCII characters.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from yarl import URL
@@ -47,8 +48,17 @@ def read_secrets(secret_dir: Path | None, parameters: WebParameters | LoadParame
         raise ProbeUnavailableError(
             HelperFailed(f"the probe's parameters are inconsistent, expected {format_expectation(violation)}")
         )
-    folder_name = secret_folder_name(parameters.url or "")
-    return {name: _read_secret(secret_dir, folder_name, name) for name in sorted(parameters.secret_names())}
+    return read_secrets_for_url(secret_dir, parameters.url or "", parameters.secret_names())
+
+
+def read_secrets_for_url(secret_dir: Path | None, url: str, names: Iterable[str]) -> dict[str, str]:
+    """Return the named secrets that may be sent to a URL. The caller must have validated the requests that use them.
+
+    Raises:
+        ProbeUnavailableError: A secret is missing or malformed.
+    """
+    folder_name = secret_folder_name(url)
+    return {name: _read_secret(secret_dir, folder_name, name) for name in sorted(names)}
 
 
 def _read_secret(secret_dir: Path | None, host: str, name: str) -> str:

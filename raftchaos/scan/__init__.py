@@ -3,6 +3,14 @@
 It runs in the client's process, which owns the user's command and credentials. `raftchaos.core.scan` decides which
 trials to run and what they mean.
 
+Callers use `workflow.Scan`, which carries out a `plan` from the start of the command to the result:
+
+- `sources` and `openapi` declare HTTP requests, and `http_requests` sends them.
+- `command` runs the service or the test command, and `readiness` waits for the service.
+- `targets` selects and names the proxies that may get faults.
+
+The runner works with any kind of request:
+
 - `ports` defines the requests and the service as the runner sees them.
 - `runner` has the main loop, `Scanner`, which also reproduces weaknesses. It begins with `learner`.
 - `trial_runner` carries out one trial, and `held_calls` several that overlap.

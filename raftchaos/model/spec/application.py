@@ -114,15 +114,17 @@ class ApplicationSpec(SpecModel):
             return DuplicateName("a unique name for each request")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
-        violations = (self._request_plan(request).validate() for request in self.requests)
+        violations = (self.request_plan(request).validate() for request in self.requests)
         return next(filter(None, violations), None)
 
-    def _request_plan(self, request: ApplicationRequest) -> RequestPlan:
+    def request_plan(self, request: ApplicationRequest) -> RequestPlan:
+        """Return everything that determines how one of the application's requests is sent."""
         return RequestPlan(
             origin=self.base_url.rstrip("/"),
             headers={**(self.headers or {}), **(request.headers or {})},
             login=self.login or (),
             requests=request.sequence or (request.single_request(),),
             session_seconds=self.session_seconds,
+            ca_file=self.ca_file,
             verify=self.verify,
         )

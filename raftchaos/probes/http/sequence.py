@@ -6,12 +6,13 @@ A single request is a sequence of length one. `raftchaos.probes.http.session` ad
 from __future__ import annotations
 
 import time
+import uuid
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote
 
-from raftchaos.model.http_requests import RequestPlan, ResponseExpected, SequenceRequest
+from raftchaos.model.http_requests import UNIQUE_NAME, UUID_NAME, RequestPlan, ResponseExpected, SequenceRequest
 from raftchaos.model.state.probe_failures import MAX_EXCERPT_LENGTH, CaptureFailed, RequestFailure
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit
 from raftchaos.probes.http.captures import CapturedValue, as_text, capture_value
@@ -28,6 +29,16 @@ ResponseCheck = Callable[[int, SequenceRequest, HttpResponse], RequestFailure | 
 """A function that judges the response to the request at an index of the sequence."""
 
 _NO_EXPECTATION: Final = ResponseExpected()
+_UNIQUE_DIGITS: Final = 11
+"""The number of random hexadecimal digits in `${unique}`. With a leading letter, it is valid as most kinds of names."""
+
+
+def _generate_values(plan: RequestPlan) -> dict[str, CapturedValue]:
+    """Return new values for the placeholders that need no capture, unless the plan captures a value of that name."""
+    identifier = uuid.uuid4()
+    values = {UUID_NAME: str(identifier), UNIQUE_NAME: f"u{identifier.hex[:_UNIQUE_DIGITS]}"}
+    captured_names = plan.capture_names()
+    return {name: value for name, value in values.items() if name not in captured_names}
 
 
 @dataclass
@@ -109,10 +120,11 @@ class SequenceRun:
             ProbeUnavailableError: This machine could not send a request or evaluate its response.
         """
         previous_url = self._plan.origin
+        generated_values = _generate_values(self._plan)
         for index, request in enumerate(self._requests):
             self.index = index
             self.response = None
-            renderer = RequestRenderer(self._plan, self.state.values, self._secrets)
+            renderer = RequestRenderer(self._plan, generated_values | self.state.values, self._secrets)
             rendered = renderer.render(request, default_headers, previous_url)
             previous_url = rendered.url
             if cookies := self.state.cookies.header_for(rendered.url):

@@ -173,6 +173,15 @@ class HttpSession:
             assert self._login_failure is not None, "a login was attempted"
             raise ProbeUnavailableError(self._login_failure)
 
+    async def renew_login(self) -> None:
+        """Log in again at once, and wait for the result. If the login fails, the previous session stays in use.
+
+        This is for callers that must know when a login is in progress, and therefore call `prepare` only until it has
+        succeeded. Nothing happens until an iteration has passed, because wrong credentials could lock the account.
+        """
+        if self.plan.login and self._has_passed:
+            await self._log_in()
+
     async def _refresh_secrets(self, timeout_seconds: float) -> None:
         try:
             async with asyncio.timeout(timeout_seconds), self._secrets_lock:

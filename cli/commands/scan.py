@@ -1,0 +1,335 @@
+"""`raftchaos scan`: find the weaknesses of a service by injecting faults at each call to its dependencies.
+
+`raftchaos.scan.workflow` does the work. This module parses the options and prints the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, assert_never
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.views.output import escape, print_note, show
+from raftchaos.errors import RaftchaosError, UsageError
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
+    from raftchaos.model.scan.results import ScanResult
+    from raftchaos.scan.plan import ApplicationFile, ScanNotice, ScanPlan
+    from raftchaos.scan.workflow import Scan
+
+DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
+_MAX_DURATION_SECONDS: Final = 6 * 3600
+
+
+def _positive_duration(text: str) -> float:
+    seconds = duration_seconds(text)
+    if not 0 < seconds <= _MAX_DURATION_SECONDS:
+        raise click.BadParameter(f"found {text!r}, expected more than 0 s and at most 6 h")
+    return seconds
+
+
+@dataclass(frozen=True)
+class _Options:
+    """The values of the command's parameters."""
+
+    program: tuple[str, ...]
+    urls: tuple[str, ...]
+    headers: tuple[str, ...]
+    application: Path | None
+    openapi: str | None
+    allow_writes: bool
+    hosts: tuple[str, ...]
+    proxies: tuple[str, ...]
+    timeout: float
+    start_timeout: float | None
+    max_duration: float
+    reports: tuple[Path, ...]
+    accepted: Path | None
+    update_accepted: bool
+    experiments_folder: Path | None
+    dry_run: bool
+    peers: str
+    output: str
+
+
+@click.command("scan", context_settings={"allow_interspersed_args": False})
+@click.argument("program", metavar="[-- COMMAND [ARGUMENTS]...]", nargs=-1, type=click.UNPROCESSED)
+@click.option(
+    "--url",
+    "urls",
+    metavar="'[METHOD ]URL[ BODY]'",
+    multiple=True,
+    help="A request to scan. Repeatable; further ones may be paths. ${unique} and ${uuid} are new each time.",
+)
+@click.option(
+    "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header for --url and --openapi. Repeatable."
+)
+@click.option(
+    "--application",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help=f"Scan this Application's requests, with its login; default if there are no others: {DEFAULT_APPLICATION}.",
+)
+@click.option("--openapi", metavar="FILE|URL", help="Scan the operations of this OpenAPI or Swagger document.")
+@click.option("--allow-writes", is_flag=True, help="With --openapi: also send POST, PUT and PATCH requests.")
+@click.option(
+    "--allow-host",
+    "hosts",
+    metavar="HOST[:PORT]",
+    multiple=True,
+    help="Also inject faults into the command's connections to this host or tunnel. Repeatable.",
+)
+@click.option(
+    "--proxy", "proxies", metavar="NAME", multiple=True, help="Use only these of the configured proxies. Repeatable."
+)
+@click.option(
+    "--timeout",
+    type=_positive_duration,
+    default="10s",
+    show_default=True,
+    metavar="TIME",
+    help="How long a request may wait for a dependency that hangs, and how long recovery may take.",
+)
+@click.option(
+    "--start-timeout",
+    type=_positive_duration,
+    metavar="TIME",
+    help="How long the service may take to start; default 60s, or 5s without a command.",
+)
+@click.option(
+    "--max-duration",
+    type=_positive_duration,
+    default="10m",
+    show_default=True,
+    metavar="TIME",
+    help="Stop after this time, and list the remaining trials as not reached.",
+)
+@click.option(
+    "--report",
+    "reports",
+    type=click.Path(path_type=Path),
+    multiple=True,
+    metavar="FILE",
+    help="Write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. Repeatable.",
+)
+@click.option(
+    "--accepted",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Known findings, which do not fail the scan.",
+)
+@click.option("--update-accepted", is_flag=True, help="Add all findings to the file of --accepted.")
+@click.option(
+    "--save-experiments",
+    "experiments_folder",
+    type=click.Path(file_okay=False, path_type=Path),
+    metavar="DIR",
+    help="Write an experiment that reproduces each finding.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show the requests and the targets. Sends no request that writes.")
+@client_options
+def command(**values: Any) -> int:
+    """Find the weaknesses of a service: missing timeouts, duplicate writes, swallowed errors, retry storms and more.
+
+    Starts COMMAND, learns which calls each request makes to databases, caches and other services, and makes each call
+    fail. Nothing has to be configured. Only servers on this machine get faults, unless you name others. Requests are
+    sent many times, so use data that you can throw away.
+
+    Without requests, COMMAND is a test command, which is run again for each trial. Without COMMAND, the scan uses the
+    configured proxies of a service that is already running.
+
+    The exit code is 0 without new findings, 1 with new findings, and 4 if the scan could not tell.
+
+    \b
+    Examples:
+      raftchaos scan --url http://localhost:8000/cart --url /orders -- uvicorn shop:app
+      raftchaos scan --url 'POST http://localhost:8000/orders {"id": "${unique}"}' -- npm start
+      raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
+      raftchaos scan -- pytest tests/integration/test_checkout.py
+    """
+    from raftchaos.cli.files import check_report
+    from raftchaos.cli.local_peer import provisional_peer
+    from raftchaos.model.state.statuses import EXIT_CODES
+
+    options = _Options(**values)
+    for file in options.reports:
+        check_report(file)
+    accepted = _read_accepted(options)
+    plan = _build_plan(options, accepted)
+    project_files = [plan.application.file if plan.application else DEFAULT_APPLICATION]
+    with provisional_peer(options.peers, project_files, preload="raftchaos.scan.workflow") as peers:
+        from raftchaos.scan.workflow import Scan
+
+        scan = Scan(plan)
+        try:
+            result = _run(scan, peers)
+        except (RaftchaosError, KeyboardInterrupt, SystemExit) as error:
+            if scan.result is not None:
+                _show_result(scan, scan.result, options, accepted)
+            if not isinstance(error, RaftchaosError):
+                print_note("interrupted; the scan's faults are reverted")
+            raise
+    if result is None:
+        _show_dry_run(scan, options.output)
+        return 0
+    if options.update_accepted and options.accepted is not None:
+        from raftchaos.cli.scan_files import read_accepted, write_accepted
+
+        write_accepted(options.accepted, result, accepted)
+        accepted = read_accepted(options.accepted)
+    return EXIT_CODES[_show_result(scan, result, options, accepted).verdict]
+
+
+def _read_accepted(options: _Options) -> Sequence[AcceptedFinding]:
+    if options.accepted is None:
+        if options.update_accepted:
+            raise UsageError("--update-accepted needs the file", hint="add --accepted chaos/accepted.yaml")
+        return ()
+    if options.update_accepted and not options.accepted.exists():
+        return ()
+    from raftchaos.cli.scan_files import read_accepted
+
+    return read_accepted(options.accepted)
+
+
+def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
+    from raftchaos.cli.local_peer import project_secret_dir
+    from raftchaos.core.scan.settings import ScanSettings
+    from raftchaos.model.probes.base import is_url
+    from raftchaos.onboarding.recorded import parse_header
+    from raftchaos.scan.plan import ScanPlan
+    from raftchaos.scan.sources import parse_url_options
+
+    if options.program and is_url(options.program[0]):
+        raise UsageError("found a URL in the place of the command", hint="put --url before it")
+    if options.headers and not (options.urls or options.openapi):
+        raise UsageError("--header applies only to --url and --openapi")
+    if options.hosts and not options.program:
+        raise UsageError("--allow-host applies only to the connections of a command", hint="put the command after `--`")
+    headers = dict(map(parse_header, options.headers))
+    application = _read_application(options)
+    openapi: Path | str | None = options.openapi
+    if options.openapi is not None and not is_url(options.openapi):
+        openapi = Path(options.openapi)
+    plan = ScanPlan(
+        requests=tuple(parse_url_options(options.urls, headers)),
+        application=application,
+        openapi=openapi,
+        openapi_headers=headers,
+        allow_writes=options.allow_writes,
+        secret_dir=None if application is None else project_secret_dir([application.file]),
+        command=options.program,
+        hosts=options.hosts,
+        proxies=options.proxies,
+        settings=ScanSettings(
+            timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=options.max_duration
+        ),
+        start_timeout_seconds=options.start_timeout,
+        accepted=frozenset(entry.fingerprint for entry in accepted),
+        is_dry_run=options.dry_run,
+    )
+    if not plan.has_requests and not plan.command:
+        raise UsageError(
+            "there is nothing to scan",
+            hint="name a request and the command that starts your service: "
+            "`raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app`",
+        )
+    return plan
+
+
+def _read_application(options: _Options) -> ApplicationFile | None:
+    """Return the application that the user named or, if they named no requests at all, that of the project."""
+    is_default = options.application is None
+    if is_default and (options.urls or options.openapi or not DEFAULT_APPLICATION.is_file()):
+        return None
+    from raftchaos.cli.files import read_documents
+    from raftchaos.model.spec.documents import Application
+    from raftchaos.scan.plan import ApplicationFile
+
+    file = options.application or DEFAULT_APPLICATION
+    applications = [document.model for document in read_documents([file]) if isinstance(document.model, Application)]
+    if len(applications) != 1:
+        raise UsageError(f"found {len(applications)} documents of the kind Application in {file}, expected one")
+    return ApplicationFile(applications[0].spec, file, is_default)
+
+
+def _run(scan: Scan, peers: str) -> ScanResult | None:
+    from raftchaos.cli.runner import cancel_on_signal
+    from raftchaos.cli.views.scan import scan_display
+
+    with scan_display(scan.addresses, scan.untouched) as display:
+
+        def on_notice(notice: ScanNotice) -> None:
+            display.print_line(_describe_notice(notice))
+
+        # The faults must run on this machine, so a stored login for another cluster is no substitute for its peer.
+        return call_peer(
+            peers, lambda client: cancel_on_signal(scan.run(client, display.update, on_notice)), allow_fallback=False
+        )
+
+
+def _describe_notice(notice: ScanNotice) -> str:
+    from raftchaos.scan import plan
+
+    match notice:
+        case plan.CaptureSkipped(explanation):
+            return f"note: {explanation}. Only the configured proxies get faults."
+        case plan.StillWaitingForService(origins, timeout_seconds):
+            return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
+        case plan.ApplicationIgnored(file):
+            return f"note: the command does not start the application of {file}, so it is scanned as a test command."
+        case _:
+            assert_never(notice)
+
+
+def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanReport:
+    """Print the result, write the files that the user asked for, and return the report."""
+    from raftchaos.cli.files import write_reports
+    from raftchaos.cli.views.scan import scan_parts
+    from raftchaos.report.scan.summary import build_scan_report
+
+    report = build_scan_report(result, scan.task_id, accepted)
+    if scan.end_error is not None:
+        print_note(f"note: {scan.end_error.message}")
+    if scan.log_file is not None:
+        print_note(f"The output of the service is in {scan.log_file}.")
+    try:
+        show(options.output, report, *scan_parts(report))
+    finally:  # The files are written even if standard output is closed.
+        for file in options.reports:
+            write_reports([report], file)
+        if options.experiments_folder is not None:
+            from raftchaos.cli.scan_files import write_experiments
+
+            for file in write_experiments(options.experiments_folder, result, scan.sources):
+                print_note(f"wrote {file}")
+    return report
+
+
+def _show_dry_run(scan: Scan, output: str) -> None:
+    from raftchaos.report.scan.coverage import describe_destination, describe_not_reached
+
+    skipped = scan.skipped_requests()
+    sections = {
+        "Requests": list(scan.sources),
+        "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
+        "Not touched": list(map(describe_destination, scan.untouched())),
+        "Not reached": list(describe_not_reached(skipped)),
+    }
+    lines = []
+    for title, entries in sections.items():
+        if entries:
+            lines += [f"[bold]{title}[/]", *(f"  {escape(entry)}" for entry in entries)]
+    data = {
+        "requests": list(scan.sources),
+        "targets": scan.addresses(),
+        "untouched": scan.untouched(),
+        "notReached": skipped.not_reached,
+    }
+    show(output, data, *lines)

@@ -1,0 +1,159 @@
+"""The user's command during a scan: either the service, or a test command that is run again for each trial."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shlex
+import tempfile
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Self, TypeVar
+
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
+from raftchaos.capture.unavailable import CaptureUnavailable
+from raftchaos.client import Client
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.sources import MAX_NAME_LENGTH
+
+if TYPE_CHECKING:
+    from raftchaos.capture.session import Capture
+
+T = TypeVar("T")
+
+_TAIL_BYTES: Final = 2_000
+"""How much of the command's output an error message quotes. This is about one screen."""
+_STOP_GRACE_SECONDS: Final = 1.0
+"""The time between SIGTERM and SIGKILL at the end. A service may otherwise wait long for requests that hang."""
+
+
+class ScannedCommand:
+    """The command of a scan, with its output in a log file. At most one instance of it runs at a time.
+
+    This is an asynchronous context manager. On exit it stops the command with its descendants, and removes the log
+    unless `keep_log` was called.
+    """
+
+    def __init__(self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]) -> None:
+        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
+
+        self.arguments = plan.command
+        self.name = shlex.join(plan.command)[:MAX_NAME_LENGTH]
+        self.capture: Capture = Capture(client, hosts=plan.hosts)
+        self.is_captured = True
+        """Whether connections are captured. It is known once the command has been started."""
+        self._on_notice = on_notice
+        self._process: SupervisedProcess | None = None
+        self._keeps_log = False
+        self._cleanup = contextlib.AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        async with contextlib.AsyncExitStack() as cleanup:
+            descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=".log")
+            os.close(descriptor)
+            self.log_file = Path(name)
+            cleanup.callback(self._remove_log)
+            # In append mode, the output continues at the beginning after the file was emptied.
+            self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
+            await cleanup.enter_async_context(self.capture)
+            cleanup.push_async_callback(self.stop)
+            self._cleanup = cleanup.pop_all()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._cleanup.aclose()
+
+    def _remove_log(self) -> None:
+        if not self._keeps_log:
+            self.log_file.unlink(missing_ok=True)
+
+    def keep_log(self) -> Path:
+        """Keep the log after the scan, and return its path."""
+        self._keeps_log = True
+        return self.log_file
+
+    def clear_log(self) -> None:
+        """Discard the output so far."""
+        self._log.truncate(0)
+
+    def describe_output(self) -> str:
+        """Return a clause for an error message that quotes the end of the output. A longer log is kept."""
+        start = max(0, os.fstat(self._log.fileno()).st_size - _TAIL_BYTES)
+        tail = os.pread(self._log.fileno(), _TAIL_BYTES, start).decode(errors="replace").strip()
+        if not tail:
+            return "the command printed nothing"
+        quoted_tail = "".join(f"\n  | {line}" for line in tail.splitlines())
+        if start == 0:
+            return f"the command printed:{quoted_tail}"
+        return f"the command's output is in {self.keep_log()}, and ends with:{quoted_tail}"
+
+    async def start(self) -> SupervisedProcess:
+        """Start the command, after stopping what is left of its previous instance.
+
+        Raises:
+            UsageError: The command does not exist or is not executable.
+        """
+        if self._process is not None:
+            await self.stop()
+            await self._process.start()
+            return self._process
+        options = ProcessOptions(stdout=self._log, stderr=self._log)
+        try:
+            self._process = await self.capture.start(self.arguments, options)
+        except CaptureUnavailable as error:
+            self.is_captured = False
+            self._on_notice(CaptureSkipped(error.message))
+            self._process = await start_process(self.arguments, options)
+        return self._process
+
+    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+        """Start the command, and return the result of `work`. If the command exits first, return None."""
+        process = await self.start()
+        working = asyncio.ensure_future(work())
+        exiting = asyncio.ensure_future(process.wait())
+        try:
+            await asyncio.wait([working, exiting], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            exiting.cancel()
+            await asyncio.gather(working, exiting, return_exceptions=True)
+        return working.result() if process.exit_code() is None else None
+
+    def exit_code(self) -> int | None:
+        """Return the exit code, or the negated number of the fatal signal, or None while the command is running."""
+        return None if self._process is None else self._process.exit_code()
+
+    async def stop(self) -> None:
+        """Stop the command and its descendants."""
+        if self._process is not None:
+            await self._process.stop(_STOP_GRACE_SECONDS)
+
+
+class CommandRequest:
+    """A `ScanRequest` that runs a test command. The log holds the output of the latest run."""
+
+    writes = False
+    """The exit code of a test does not tell a client that something was stored."""
+    is_concurrent = False
+
+    def __init__(self, command: ScannedCommand) -> None:
+        self.name = command.name
+        self._command = command
+
+    async def prepare(self) -> None:
+        """Do nothing, because tests prepare themselves."""
+
+    async def send(self, timeout: float) -> Outcome:
+        """Run the command once, and stop whatever it leaves running."""
+        self._command.clear_log()
+        try:
+            process = await self._command.start()
+            async with asyncio.timeout(timeout):
+                exit_code = await process.wait()
+        except TimeoutError:
+            return Outcome(OutcomeKind.NO_RESPONSE)
+        finally:
+            await self._command.stop()
+        return Outcome(OutcomeKind.EXIT_CODE if exit_code else OutcomeKind.GOOD, exit_code=exit_code)

@@ -1,0 +1,115 @@
+"""The input of a scan, the notices during its preparation, and the error that keeps it from starting."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from typing import Final
+
+from raftchaos.core.scan.settings import ScanSettings
+from raftchaos.errors import ErrorSpec, RaftchaosError
+from raftchaos.model.spec.application import ApplicationSpec
+from raftchaos.scan.sources import DeclaredRequest
+
+START_TIMEOUT_SECONDS: Final = 60.0
+"""The default time for a command to start its service. It suffices for a JVM that also migrates its database."""
+RUNNING_SERVICE_TIMEOUT_SECONDS: Final = 5.0
+"""The default time for a service that the user has started. It is short, so that a mistyped URL is reported soon."""
+
+
+@dataclass(frozen=True)
+class ApplicationFile:
+    """An Application document and its location."""
+
+    spec: ApplicationSpec
+    file: Path
+    is_default: bool = False
+    """Whether it was merely found in the project. The command may then be a test command that is unrelated to it."""
+
+
+@dataclass(frozen=True)
+class ScanPlan:
+    """The requests, the command and the limits of a scan."""
+
+    requests: tuple[DeclaredRequest, ...] = ()
+    application: ApplicationFile | None = None
+    openapi: Path | str | None = None
+    """The file or the URL of an OpenAPI document."""
+    openapi_headers: Mapping[str, str] = field(default_factory=dict)
+    """The headers of all requests that are derived from that document."""
+    allow_writes: bool = False
+    """Whether operations of that document are sent even if they may change data."""
+    secret_dir: Path | None = None
+    """The directory with the secrets that requests refer to, organized like that of a peer."""
+    command: tuple[str, ...] = ()
+    """The command that starts the service or, if the plan has no requests, the test command."""
+    hosts: tuple[str, ...] = ()
+    """The destinations on other machines that may get faults."""
+    proxies: tuple[str, ...] = ()
+    """The configured proxies that may get faults. If there are none, all may."""
+    settings: ScanSettings = field(default_factory=ScanSettings)
+    start_timeout_seconds: float | None = None
+    accepted: frozenset[str] = frozenset()
+    """The fingerprints of the findings that do not fail the scan's task."""
+    is_dry_run: bool = False
+    """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
+
+    @property
+    def has_requests(self) -> bool:
+        """Whether the plan has any source of HTTP requests."""
+        return bool(self.requests or self.application or self.openapi)
+
+    @property
+    def start_timeout(self) -> float:
+        """The seconds for which the scan waits for the service to respond."""
+        if self.start_timeout_seconds is not None:
+            return self.start_timeout_seconds
+        return START_TIMEOUT_SECONDS if self.command else RUNNING_SERVICE_TIMEOUT_SECONDS
+
+
+@dataclass(frozen=True)
+class CaptureSkipped:
+    """The command runs without capture, so only configured proxies get faults."""
+
+    explanation: str
+
+
+@dataclass(frozen=True)
+class StillWaitingForService:
+    """The service has not responded for a while."""
+
+    origins: tuple[str, ...]
+    timeout_seconds: float
+
+
+@dataclass(frozen=True)
+class ApplicationIgnored:
+    """The command does not start the project's application, and is scanned as a test command."""
+
+    file: Path
+
+
+ScanNotice = CaptureSkipped | StillWaitingForService | ApplicationIgnored
+"""Something that the user should know about the preparation of a scan."""
+
+
+class StartProblem(StrEnum):
+    """The reason why a scan ended before its first fault."""
+
+    ALREADY_RUNNING = "alreadyRunning"
+    COMMAND_EXITED = "commandExited"
+    NO_RESPONSE = "noResponse"
+    NO_WORKING_REQUEST = "noWorkingRequest"
+    TESTS_FAIL = "testsFail"
+    NO_DEPENDENCY = "noDependency"
+
+
+class ScanNotStarted(RaftchaosError):
+    """The service or the test command cannot be scanned. No fault was injected, and there is no verdict."""
+
+    spec = ErrorSpec("scan-not-started", 409, 4, True, "")
+
+    def __init__(self, problem: StartProblem, message: str, *, hint: str) -> None:
+        super().__init__(message, hint=hint, details={"problem": problem.value})

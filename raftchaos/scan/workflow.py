@@ -1,0 +1,393 @@
+"""A whole scan, from its plan to its result. The command line and other callers only parse and print.
+
+    scan = Scan(ScanPlan(requests=..., command=("uvicorn", "shop:app")))
+    result = await scan.run(client)
+
+The steps are:
+
+1. Start the scan's task on the peer. It injects nothing yet, but the proxies see each connection from its beginning.
+2. Start the command, wait until the service responds, and send each request once (`readiness`).
+3. Let the `runner` learn the calls and run the trials.
+4. Store the result in the task, and stop the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.client import Client
+from raftchaos.client.scans import ScanSession
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.model.http_requests import split_origin
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.model.scan.progress import ScanEvent
+from raftchaos.model.scan.results import NotReached, NotReachedReason, ScannedRequest, ScanResult, UntouchedDestination
+from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
+from raftchaos.report.scan.experiments import ApplicationSource, CommandSource, RequestSource, UrlSource
+from raftchaos.scan import openapi, readiness
+from raftchaos.scan.command import CommandRequest, ScannedCommand
+from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
+from raftchaos.scan.plan import (
+    ApplicationIgnored,
+    ScanNotice,
+    ScanNotStarted,
+    ScanPlan,
+    StartProblem,
+    StillWaitingForService,
+)
+from raftchaos.scan.ports import ScanRequest, ServiceProcess
+from raftchaos.scan.runner import Scanner
+from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names
+from raftchaos.scan.targets import Targets, TargetSession, select_proxies
+
+_WAITING_NOTICE_SECONDS: Final = 3.0
+_DEADLINE_MARGIN_SECONDS: Final = 120.0
+"""How long the task may outlast the scan's own limits. The trial in progress and a restart must be able to finish."""
+_MAX_LISTED: Final = 5
+"""The number of requests or destinations that an error message lists."""
+
+
+class _Subject(NamedTuple):
+    """The requests and the service that the runner scans."""
+
+    requests: Sequence[ScanRequest]
+    service: ServiceProcess | None = None
+
+
+class _RestartableService:
+    """The `ServiceProcess` for a command that starts an HTTP service."""
+
+    def __init__(self, command: ScannedCommand, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
+        self._command = command
+        self._requests = requests
+        self._start_timeout = start_timeout
+
+    def exit_code(self) -> int | None:
+        return self._command.exit_code()
+
+    async def restart(self) -> None:
+        """Start the service again, and wait until it listens. If it never does, the runner's requests show that."""
+        origins = {request.declared.origin for request in self._requests}
+        deadline = time.monotonic() + self._start_timeout
+        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(origins, deadline))
+        for request in self._requests:
+            request.session.may_have_expired = True
+
+
+class Scan:
+    """A single scan. Its attributes stay available after `run` has ended, even if it was canceled."""
+
+    def __init__(self, plan: ScanPlan) -> None:
+        """Check the plan's requests. Raises `UsageError`."""
+        self.result: ScanResult | None = None
+        """The result. After a cancellation it has the findings so far, or is None if no trial had been planned."""
+        self.task_id = ""
+        self.end_error: RaftchaosError | None = None
+        """Why the peer ended the task early, if it did."""
+        self.sources: dict[str, RequestSource] = {}
+        """The origin of each request by its name, for the experiments that reproduce findings."""
+        self.log_file: Path | None = None
+        """The file with the output of the service. It is kept only if there are findings."""
+        self._plan = plan
+        self._application = None if plan.application is None else plan.application.spec
+        self._declared = [*(application_requests(self._application) if self._application else ()), *plan.requests]
+        self._not_reached: list[NotReached] = []
+        self._failing_requests: list[ScannedRequest] = []
+        self._targets = Targets((), (), None)
+        self._on_notice: Callable[[ScanNotice], None] = lambda _: None
+        self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
+        self._origins = self._find_origins()
+        create_http_requests(self._declared, self._application, plan.secret_dir)
+
+    def addresses(self) -> dict[str, str]:
+        """Return the address of each dependency that may get faults, by its name."""
+        return {target.name: target.address for target in self._targets.current()}
+
+    def untouched(self) -> tuple[UntouchedDestination, ...]:
+        """Return the destinations whose connections have passed without a proxy so far."""
+        return self._targets.untouched()
+
+    def skipped_requests(self) -> ScanResult:
+        """Return a result that lists only the requests that were left out before the first trial."""
+        return ScanResult(requests=tuple(self._failing_requests), not_reached=tuple(self._not_reached))
+
+    def _find_origins(self) -> list[str]:
+        """Return the origins of all requests. Those from an OpenAPI document go to the first one."""
+        origins = list(dict.fromkeys(request.origin for request in self._declared))
+        if origins or self._plan.openapi is None:
+            return origins
+        if self._document is None:
+            return [split_origin(str(self._plan.openapi))[0]]
+        if (origin := openapi.local_origin(self._document)) is None:
+            raise UsageError(
+                f"{self._plan.openapi} names no server on this machine",
+                hint="add one request with the address of your service, such as --url http://localhost:8000/health",
+            )
+        return [origin]
+
+    async def run(
+        self,
+        client: Client,
+        on_event: Callable[[ScanEvent], None] = lambda _: None,
+        on_notice: Callable[[ScanNotice], None] = lambda _: None,
+    ) -> ScanResult | None:
+        """Run the scan on the peer of this machine. Return its result, or None after a dry run.
+
+        However it ends, its faults are reverted and its command is stopped.
+
+        Raises:
+            ScanNotStarted: The service or the test command does not work without faults, or has no dependency.
+            UsageError: The command cannot be started, or the OpenAPI document is unusable.
+            RaftchaosError: The peer does not respond, or refuses the task.
+        """
+        plan = self._plan
+        self._on_notice = on_notice
+        proxies = await client.proxies()
+        selected = select_proxies(proxies, plan.proxies, self._origins)
+        if not selected and not plan.command:
+            raise self._no_dependency_error(None)
+        async with contextlib.AsyncExitStack() as stack:
+            command = None
+            if plan.command:
+                command = await stack.enter_async_context(ScannedCommand(client, plan, on_notice))
+            configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
+            self._targets = Targets(configured, selected, command)
+            if plan.is_dry_run:
+                await self._prepare(command)
+                return None
+            session = await client.start_scan(
+                proxies=[proxy.name for proxy in selected],
+                owner="" if command is None else command.capture.proxies.owner,
+                deadline_seconds=plan.start_timeout + 2 * plan.settings.budget_seconds + _DEADLINE_MARGIN_SECONDS,
+            )
+            await stack.enter_async_context(session)
+            self.task_id = session.task_id
+            subject = await self._prepare(command)
+            result = await self._run_trials(session, subject, on_event)
+            if command is not None and subject.service is not None and result.findings:
+                self.log_file = command.keep_log()
+            return result
+
+    async def _run_trials(
+        self, session: ScanSession, subject: _Subject, on_event: Callable[[ScanEvent], None]
+    ) -> ScanResult:
+        """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
+        target_session = TargetSession(session, self._targets)
+        settings = dataclasses.replace(self._plan.settings, startup_seconds=self._plan.start_timeout)
+        scanner = Scanner(target_session, subject.requests, subject.service, settings, on_event)
+        trials = asyncio.create_task(scanner.run())
+        try:
+            await asyncio.wait([trials])
+        except asyncio.CancelledError:
+            scanner.cancel()
+            await self._finish(session, await trials)
+            raise
+        return await self._finish(session, trials.result())
+
+    async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
+        self.result = replace(
+            result,
+            requests=(*result.requests, *self._failing_requests),
+            not_reached=(*result.not_reached, *self._not_reached),
+            untouched=self.untouched(),
+        )
+        await session.finish(self.result, self._plan.accepted)
+        self.end_error = session.end_error
+        if self.end_error is not None and self.result.is_complete:
+            # The task ended during the last trial, whose faults may therefore have been missing.
+            self.result = replace(self.result, stopped_by=NotReachedReason.CANCELED)
+        return self.result
+
+    # ---- Before the first fault
+
+    async def _prepare(self, command: ScannedCommand | None) -> _Subject:
+        """Start the command if there is one, and return the requests that work without faults."""
+        if command is None:
+            subject = _Subject(await self._prepare_requests(None))
+        elif self._plan.has_requests:
+            subject = await self._prepare_service(command)
+        else:
+            subject = await self._prepare_tests(command)
+        if not self._targets.current():
+            raise self._no_dependency_error(command)
+        return subject
+
+    async def _prepare_service(self, command: ScannedCommand) -> _Subject:
+        """Start the service. If the application was only found by default, the command may turn out to run tests."""
+        application = self._plan.application
+        default_file = application.file if application is not None and application.is_default else None
+        if all(await asyncio.gather(*map(readiness.is_running, self._origins))):
+            if default_file is None:
+                raise ScanNotStarted(
+                    StartProblem.ALREADY_RUNNING,
+                    f"{self._origins[0]} already responds, although the command has not been started",
+                    hint="stop that service: the scan must start it in order to see its connections",
+                )
+            self._on_notice(ApplicationIgnored(default_file))
+            return await self._prepare_tests(command)
+        requests = await command.start_and_wait_for(lambda: self._prepare_requests(command))
+        exit_code = command.exit_code()
+        if exit_code is None:
+            assert requests is not None, "the command is still running"
+            return _Subject(requests, _RestartableService(command, requests, self._plan.start_timeout))
+        if exit_code == 0 and default_file is not None:
+            self._on_notice(ApplicationIgnored(default_file))
+            return await self._prepare_tests(command)
+        raise ScanNotStarted(
+            StartProblem.COMMAND_EXITED,
+            f"the command {_describe_exit(exit_code)} before the scan began; {command.describe_output()}",
+            hint="the command must start the service and stay in the foreground; to scan tests, name no requests",
+        )
+
+    async def _prepare_tests(self, command: ScannedCommand) -> _Subject:
+        request = CommandRequest(command)
+        budget_seconds = self._plan.settings.budget_seconds
+        outcome = await request.send(budget_seconds)
+        if not outcome.is_good:
+            ending = f"was still running after {budget_seconds:g} s"
+            if outcome.exit_code is not None:
+                ending = _describe_exit(outcome.exit_code)
+            raise ScanNotStarted(
+                StartProblem.TESTS_FAIL,
+                f"without any fault, the test command {ending}; {command.describe_output()}",
+                hint="a test command must pass; if the command starts a service, name its requests with --url",
+            )
+        self.sources = {request.name: CommandSource(command.arguments, Path.cwd())}
+        return _Subject([request])
+
+    async def _prepare_requests(self, command: ScannedCommand | None) -> list[HttpScanRequest]:
+        """Wait for the service, send each request once, and return those that work."""
+        plan = self._plan
+        deadline = time.monotonic() + plan.start_timeout
+        notice = StillWaitingForService(tuple(self._origins), plan.start_timeout)
+        notice_timer = asyncio.get_running_loop().call_later(_WAITING_NOTICE_SECONDS, self._on_notice, notice)
+        try:
+            silent_origin = await readiness.wait_until_listening(self._origins, deadline)
+        finally:
+            notice_timer.cancel()
+        if silent_origin is not None:
+            raise self._no_response_error(f"{silent_origin} accepted no connection", command)
+        declared = with_unique_names([*self._declared, *await self._openapi_requests(deadline)])
+        self.sources = self._sources_of(declared)
+        requests = create_http_requests(declared, self._application, plan.secret_dir)
+        sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
+        outcomes = await readiness.warm_up(sent_requests, plan.settings.timeout_seconds, deadline)
+        failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
+        if len(failures) == len(requests):
+            raise self._no_working_request_error(failures, command)
+        for request in requests:
+            if request.name in failures:
+                self._failing_requests.append(ScannedRequest(request.name, request.writes, failures[request.name], 0.0))
+                self._not_reached.append(NotReached(NotReachedReason.REQUEST_FAILS, request=request.name))
+                del self.sources[request.name]
+        return [request for request in requests if request.name not in failures]
+
+    async def _openapi_requests(self, deadline: float) -> list[DeclaredRequest]:
+        """Return the requests for the operations that the user has not declared."""
+        plan = self._plan
+        document = self._document
+        if isinstance(plan.openapi, str):
+            is_from_service = split_origin(plan.openapi)[0] == self._origins[0]
+            headers = plan.openapi_headers if is_from_service else {}
+            download_deadline = max(deadline, time.monotonic() + plan.settings.timeout_seconds)
+            content = await readiness.fetch_document(
+                plan.openapi, headers, openapi.MAX_DOCUMENT_BYTES, download_deadline
+            )
+            document = openapi.parse_document(content, "the downloaded file")
+        if document is None:
+            return []
+        derived = openapi.derive_requests(
+            document, self._origins[0], plan.openapi_headers, allow_writes=plan.allow_writes
+        )
+        declared_names = {request.name for request in self._declared}
+        self._not_reached += [entry for entry in derived.not_reached if entry.request not in declared_names]
+        return [request for request in derived.requests if request.name not in declared_names]
+
+    def _sources_of(self, requests: Sequence[DeclaredRequest]) -> dict[str, RequestSource]:
+        application = self._plan.application
+        sources: dict[str, RequestSource] = {}
+        for request in requests:
+            if application is not None and any(request.name == own.name for own in application.spec.requests):
+                sources[request.name] = ApplicationSource(application.file, request.name)
+            else:
+                (step,) = request.steps
+                url = request.origin + step.path
+                sources[request.name] = UrlSource(url, step.method, step.headers or {}, step.body)
+        return sources
+
+    # ---- Errors
+
+    def _no_response_error(self, problem: str, command: ScannedCommand | None) -> ScanNotStarted:
+        message = f"{problem} within {self._plan.start_timeout:g} s"
+        if command is None:
+            hint = "start the service first, or put its command after `--`"
+            return ScanNotStarted(StartProblem.NO_RESPONSE, message, hint=hint)
+        return ScanNotStarted(
+            StartProblem.NO_RESPONSE,
+            f"{message}; {command.describe_output()}",
+            hint="check the host and the port, or allow more time with --start-timeout",
+        )
+
+    def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedCommand | None) -> ScanNotStarted:
+        if not failures:
+            return ScanNotStarted(
+                StartProblem.NO_WORKING_REQUEST,
+                "the OpenAPI document has no operation that the scan can and may send",
+                hint="allow operations that write with --allow-writes, or name requests with --url",
+            )
+        if all(outcome.kind is OutcomeKind.NO_RESPONSE for outcome in failures.values()):
+            return self._no_response_error(f"{self._origins[0]} accepted connections, but did not respond", command)
+        lines = _listing([f"{name}: {outcome.detail}" for name, outcome in failures.items()])
+        output = "" if command is None else f"\n{command.describe_output()}"
+        return ScanNotStarted(
+            StartProblem.NO_WORKING_REQUEST,
+            f"no request works, even without faults:{lines}{output}",
+            hint="correct the requests; if they need a login, add --header, or describe it with `raftchaos init`",
+        )
+
+    def _no_dependency_error(self, command: ScannedCommand | None) -> ScanNotStarted:
+        if command is None or not command.is_captured:
+            advice = "put the command that starts your service after `--`, or " if command is None else ""
+            return ScanNotStarted(
+                StartProblem.NO_DEPENDENCY,
+                "the peer has no proxy for a dependency, so there is nothing to inject faults into",
+                hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
+            )
+        untouched = self.untouched()
+        message = "the command connected to no dependency that may get faults"
+        hint = "choose requests that use a database, a cache or another service; containers need configured proxies"
+        if untouched:
+            lines = _listing([f"{entry.address}: {describe_untouched(entry.reason)}" for entry in untouched])
+            message += f". These connections passed untouched:{lines}"
+        if any(entry.reason in OVERRIDABLE_REASONS for entry in untouched):
+            hint = "if it is safe to disturb your connections to one of them, name it with --allow-host"
+        return ScanNotStarted(StartProblem.NO_DEPENDENCY, message, hint=hint)
+
+
+def _read_openapi_file(file: Path) -> openapi.Json:
+    try:
+        with file.open("rb") as stream:
+            content = stream.read(openapi.MAX_DOCUMENT_BYTES + 1)
+    except OSError as error:
+        raise UsageError(f"{file} cannot be read: {error.strerror}") from None
+    return openapi.parse_document(content, str(file))
+
+
+def _describe_exit(exit_code: int) -> str:
+    return f"was killed by signal {-exit_code}" if exit_code < 0 else f"exited with code {exit_code}"
+
+
+def _listing(lines: Sequence[str]) -> str:
+    """Return the first lines of a list, each on an indented line of its own."""
+    listed = list(lines[:_MAX_LISTED])
+    if len(lines) > _MAX_LISTED:
+        listed.append(f"and {len(lines) - _MAX_LISTED} more")
+    return "".join(f"\n  {line}" for line in listed)

@@ -1,0 +1,48 @@
+"""A service with one HTTP dependency, which starts quickly and has weaknesses that a scan finds.
+
+    python account_service.py PORT DEPENDENCY_PORT
+
+`/account` waits for the dependency without a timeout, and responds with 401 if it fails. `/health` uses no dependency.
+"""
+
+from __future__ import annotations
+
+import http.client
+import http.server
+import json
+import sys
+
+OPENAPI = {"openapi": "3.0.0", "paths": {"/account": {"get": {}, "post": {}}, "/missing": {"get": {}}}}
+
+
+def account_status() -> int:
+    connection = http.client.HTTPConnection("127.0.0.1", int(sys.argv[2]))
+    try:
+        connection.request("GET", "/users/1")
+        response = connection.getresponse()
+        response.read()
+    except (OSError, http.client.HTTPException):
+        return 401
+    finally:
+        connection.close()
+    return 200 if response.status == 200 else 401
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        status = 200 if self.path in ("/health", "/openapi.json") else 404
+        if self.path == "/account":
+            status = account_status()
+        body = json.dumps(OPENAPI if self.path == "/openapi.json" else {}).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+class Server(http.server.ThreadingHTTPServer):
+    request_queue_size = 128  # The isolation check sends many requests at once.
+
+
+if __name__ == "__main__":
+    Server(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()

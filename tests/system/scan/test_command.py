@@ -1,0 +1,168 @@
+"""How `raftchaos scan` starts and ends: its sources, its errors, and what it leaves running."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from raftchaos.identity.unix_socket import remove_stale_socket
+from raftchaos.scan.plan import StartProblem
+from raftchaos.subprocesses.local_peer import free_port
+from tests.support.processes.cluster_driver import PeerProcess, wait_until
+from tests.support.processes.http_traffic import Upstream
+from tests.support.services import account_service
+from tests.support.terminal import UserTerminal, accepts_connections
+
+
+class Project(UserTerminal):
+    """The terminal of a user whose service has one dependency. A peer that starts here has its own ports."""
+
+    def __init__(self, folder: Path, dependency_port: int) -> None:
+        super().__init__(folder)
+        del self.environment["RAFTCHAOS_PEER"]
+        self.environment |= {"XDG_CONFIG_HOME": str(folder / "config"), "TMPDIR": str(folder)}
+        self.port = free_port()
+        self.origin = f"http://127.0.0.1:{self.port}"
+        self.dependency_port = dependency_port
+        self.service = self.service_command(dependency_port)
+        self.peer_address = f"127.0.0.1:{free_port()}"
+        self.errors = folder / "stderr"
+        (folder / "chaos").mkdir()
+        settings = {"name": "shop", "listen": self.peer_address, "raft-listen": f"127.0.0.1:{free_port()}"}
+        (folder / "chaos" / "peer.yaml").write_text(json.dumps(settings))
+
+    def service_command(self, dependency_port: int) -> list[str]:
+        return [sys.executable, account_service.__file__, str(self.port), str(dependency_port)]
+
+    def write_application(self) -> None:
+        spec = {"baseUrl": self.origin, "requests": [{"name": "account", "path": "/account"}]}
+        document = {"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec}
+        (self.folder / "chaos" / "application.yaml").write_text(json.dumps(document))
+
+    def start_scan(self, *arguments: str) -> subprocess.Popen[bytes]:
+        with self.errors.open("wb") as errors:
+            command = ["raftchaos", "scan", "--output", "json", *arguments]
+            return subprocess.Popen(
+                command, cwd=self.folder, env=self.environment, stdout=subprocess.PIPE, stderr=errors
+            )
+
+    def scan(self, *arguments: str, code: int) -> Any:
+        """Run a scan, assert its exit code, and return its output."""
+        with self.start_scan(*arguments) as scan:
+            output, _ = scan.communicate(timeout=100)
+        assert scan.returncode == code, self.errors.read_text()
+        assert "Traceback" not in self.errors.read_text()
+        return json.loads(output)
+
+
+@pytest.fixture
+def project(tmp_path: Path, upstream: Upstream) -> Iterator[Project]:
+    terminal = Project(tmp_path, upstream.port)
+    yield terminal
+    terminal.close()
+    remove_stale_socket(terminal.peer_address)
+
+
+@pytest.fixture(scope="module")
+def running_peer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PeerProcess]:
+    process = PeerProcess("shared", tmp_path_factory.mktemp("peer")).start()
+    wait_until(process.ready, 60, "the peer is ready")
+    yield process
+    process.end()
+
+
+@pytest.fixture
+def peer(running_peer: PeerProcess) -> str:
+    """The option that selects a peer which is already running."""
+    return f"--peer=127.0.0.1:{running_peer.api}"
+
+
+@pytest.mark.parametrize("signals", [[signal.SIGINT, signal.SIGINT], [signal.SIGTERM], [signal.SIGKILL]])
+def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: list[signal.Signals]) -> None:
+    arguments = ["--url", f"{project.origin}/account", "--timeout", "90", "--", *project.service]
+    with project.start_scan(*arguments) as scan:
+        try:
+            wait_until(lambda: "Found:" in project.errors.read_text(), 30, "the first finding is shown")
+        finally:
+            for number in signals:
+                scan.send_signal(number)
+        output, _ = scan.communicate(timeout=60)
+    if signals == [signal.SIGKILL]:
+        wait_until(lambda: not project.processes(), 30, "the service and the peer have ended")
+        return
+    assert scan.returncode == 128 + signals[0], project.errors.read_text()
+    result = json.loads(output)["result"]
+    assert [finding["check"] for finding in result["findings"]] == ["wrong_status"]
+    assert result["stoppedBy"] == "canceled"
+    wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
+
+
+def test_a_command_that_cannot_start_leaves_no_peer_running(project: Project) -> None:
+    assert project.scan("--url", project.origin, "--", "./no-such-program", code=2)["code"] == "usage"
+    wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
+
+
+def test_a_command_that_exits_early_is_quoted_and_its_children_are_stopped(project: Project, peer: str) -> None:
+    error = project.scan(peer, "--url", project.origin, "--", "sh", "-c", "sleep 600 & echo $((6 * 7)); exit 3", code=4)
+    assert error["details"]["problem"] == StartProblem.COMMAND_EXITED
+    assert "42" in error["detail"]
+    assert not project.processes()
+
+
+def test_a_url_that_never_answers_stops_the_command(project: Project, peer: str) -> None:
+    error = project.scan(peer, "--url", project.origin, "--start-timeout", "100ms", "--", "sleep", "600", code=4)
+    assert error["details"]["problem"] == StartProblem.NO_RESPONSE
+    assert not project.processes()
+
+
+def test_a_url_that_answers_before_the_command_starts_is_refused(project: Project, peer: str) -> None:
+    error = project.scan(peer, "--url", f"127.0.0.1:{project.dependency_port}", "--", *project.service, code=4)
+    assert error["details"]["problem"] == StartProblem.ALREADY_RUNNING
+
+
+def test_a_service_without_dependencies_does_not_pass(project: Project, peer: str) -> None:
+    error = project.scan(peer, "--url", f"{project.origin}/health", "--", *project.service, code=4)
+    assert error["details"]["problem"] == StartProblem.NO_DEPENDENCY
+    assert not project.processes()
+
+
+def test_a_dry_run_lists_the_operations_of_the_service_and_the_targets(project: Project, peer: str) -> None:
+    url = f"{project.origin}/openapi.json"
+    plan = project.scan(peer, "--dry-run", "--openapi", url, "--", *project.service, code=0)
+    assert plan["requests"] == ["GET /account"]
+    assert list(plan["targets"].values()) == [f"127.0.0.1:{project.dependency_port}"]
+    reasons = {entry["request"]: entry["reason"] for entry in plan["notReached"]}
+    assert reasons == {"POST /account": "writes_not_allowed", "GET /missing": "request_fails"}
+
+
+def test_a_command_that_does_not_start_the_application_is_a_test_command(project: Project, peer: str) -> None:
+    project.write_application()
+    test = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"
+    plan = project.scan(peer, "--dry-run", "--", sys.executable, "-c", test, code=0)
+    assert plan["requests"][0].startswith(sys.executable[:20])
+    assert len(plan["targets"]) == 1
+
+
+def test_a_running_application_is_scanned_through_a_configured_proxy(project: Project) -> None:
+    proxy_port = free_port()
+    proxy = {"name": "users", "listen": f"127.0.0.1:{proxy_port}", "upstream": f"127.0.0.1:{project.dependency_port}"}
+    config = project.folder / "chaos" / "peer.yaml"
+    config.write_text(json.dumps({**json.loads(config.read_text()), "proxies": [proxy]}))
+    project.write_application()
+    project.start(" ".join(project.service_command(proxy_port)))
+    wait_until(lambda: accepts_connections(str(project.port)), 30, "the service listens")
+    files = ["--accepted", "accepted.yaml", "--update-accepted", "--save-experiments", "found", "--report", "scan.xml"]
+    report = project.scan("--timeout", "1", *files, code=0)
+    fingerprints = {finding["fingerprint"] for finding in report["findings"]}
+    assert "timeout:users" in fingerprints
+    assert len(list((project.folder / "found").iterdir())) == len(fingerprints)
+    assert (project.folder / "scan.xml").exists()
+    task = json.loads(project.type(f"raftchaos task show {report['taskId']} --peer {project.peer_address} -o json"))
+    assert task["verdict"] == "passed"

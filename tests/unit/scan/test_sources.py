@@ -1,0 +1,139 @@
+"""The requests that `--url` and OpenAPI documents declare."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from raftchaos.errors import UsageError
+from raftchaos.model.http_requests import SequenceRequest
+from raftchaos.model.scan.results import NotReachedReason
+from raftchaos.scan import openapi
+from raftchaos.scan.sources import FORM_MEDIA_TYPE, parse_url_options, with_unique_names
+
+ORIGIN = "http://localhost:8000"
+
+
+def test_a_url_option_has_an_optional_method_and_body() -> None:
+    texts = ["localhost:8000/cart?token=x", 'put /orders/1 {"item": "a b"}', "/notes text=hello", "/cart?page=2"]
+    requests = with_unique_names(parse_url_options(texts, {"X-Shop": "1"}))
+    assert [(request.name, request.writes) for request in requests] == [
+        ("GET /cart", False),
+        ("PUT /orders/1", True),
+        ("POST /notes", True),
+        ("GET /cart (2)", False),
+    ]
+    assert {request.origin for request in requests} == {ORIGIN}
+    assert requests[0].steps == (SequenceRequest(path="/cart?token=x", headers={"X-Shop": "1"}),)
+    assert requests[1].steps[0].body == '{"item": "a b"}'
+    assert requests[2].steps[0].headers == {"X-Shop": "1", "Content-Type": FORM_MEDIA_TYPE}
+
+
+@pytest.mark.parametrize("text", ["", "/cart", "ftp://shop/x", "http://shop:port/", "http://ada:hunter2@shop/"])
+def test_a_malformed_url_option_is_refused_without_quoting_it(text: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        parse_url_options([text], {})
+    assert "hunter2" not in raised.value.message
+
+
+def derive(paths: dict[str, Any], *, allow_writes: bool = True, **fields: Any) -> openapi.OpenApiRequests:
+    version = {} if "swagger" in fields else {"openapi": "3.1.0"}
+    document = openapi.parse_document(json.dumps({**version, "paths": paths, **fields}), "api.json")
+    return openapi.derive_requests(document, ORIGIN, {"Authorization": "Bearer x"}, allow_writes=allow_writes)
+
+
+def posting(schema: dict[str, Any]) -> dict[str, Any]:
+    return {"/orders": {"post": {"requestBody": {"content": {"application/json": {"schema": schema}}}}}}
+
+
+def test_required_parameters_get_examples_and_defaults_and_the_host_of_the_document_is_ignored() -> None:
+    parameters = [
+        {"name": "sort", "in": "query", "required": True, "schema": {"enum": ["a&b", "c"]}},
+        {"name": "tag", "in": "query", "required": True, "examples": {"two": {"value": ["x", "y"]}}},
+        {"name": "page", "in": "query", "schema": {"type": "integer"}},
+        {"name": "X-Tenant", "in": "header", "required": True, "schema": {"default": 5}},
+    ]
+    path_item = {"parameters": [{"name": "id", "in": "path", "example": "a/b"}], "get": {"parameters": parameters}}
+    (request,) = derive({"/users/{id}": path_item}, servers=[{"url": "https://production.example/v1/"}]).requests
+    assert (request.name, request.origin) == ("GET /v1/users/{id}", ORIGIN)
+    assert request.steps[0].path == "/v1/users/a%2Fb?sort=a%26b&tag=x&tag=y"
+    assert request.steps[0].headers == {"X-Tenant": "5", "Authorization": "Bearer x"}
+
+
+def test_a_body_without_an_example_is_generated_from_its_schema() -> None:
+    properties = {
+        "id": {"type": "integer", "readOnly": True},
+        "name": {"anyOf": [{"type": "null"}, {"type": "string"}]},
+        "code": {"type": "string", "minLength": 2, "maxLength": 3},
+        "amounts": {"type": "array", "items": {"type": "number", "exclusiveMinimum": 4}},
+        "parent": {"$ref": "#/components/schemas/Order"},
+    }
+    order = {"properties": properties, "required": ["id", "name", "code", "amounts"]}
+    contact = {"properties": {"email": {"type": "string", "format": "email"}}, "required": ["email"]}
+    schema = {"allOf": [{"$ref": "#/components/schemas/Order"}, contact]}
+    (request,) = derive(posting(schema), components={"schemas": {"Order": order}}).requests
+    body = json.loads(request.steps[0].body or "")
+    assert body == {"name": "${unique}", "code": "aa", "amounts": [5], "email": "${unique}@example.com"}
+
+
+def test_a_swagger_document_in_yaml_names_its_local_server() -> None:
+    text = """
+    swagger: "2.0"
+    host: localhost:8000
+    basePath: /api
+    paths:
+      /days:
+        post: {parameters: [{name: day, in: body, schema: {example: {date: 2030-05-01}}}]}
+        put: {parameters: [{name: count, in: formData, required: true, type: integer, minimum: 3}]}
+    """
+    document = openapi.parse_document(text, "api.yaml")
+    assert openapi.local_origin(document) == ORIGIN
+    post, put = (
+        request.steps[0] for request in openapi.derive_requests(document, ORIGIN, {}, allow_writes=True).requests
+    )
+    assert (post.path, post.body) == ("/api/days", '{"date": "2030-05-01"}')
+    assert put.form == {"count": "3"}
+
+
+def test_operations_that_write_or_cannot_be_repeated_are_listed_instead_of_sent() -> None:
+    derived = derive({"/cart": {"get": {}, "post": {}, "delete": {}}, "/logout": {"get": {}}}, allow_writes=False)
+    assert [request.name for request in derived.requests] == ["GET /cart"]
+    assert {entry.request: entry.reason for entry in derived.not_reached} == {
+        "POST /cart": NotReachedReason.WRITES_NOT_ALLOWED,
+        "DELETE /cart": NotReachedReason.NOT_REPEATABLE,
+        "GET /logout": NotReachedReason.NOT_REPEATABLE,
+    }
+
+
+@pytest.mark.parametrize(
+    "paths",
+    [
+        posting({"$ref": "other.yaml#/Order"}),
+        posting({"$ref": "#/components/schemas/Missing"}),
+        posting({"$ref": "#/components/schemas/Node"}),
+        posting({"example": {"password": {"valueFrom": "password"}}}),
+        posting({"example": {"note": "${token}"}}),
+        {"/files": {"post": {"requestBody": {"required": True, "content": {"multipart/form-data": {}}}}}},
+        {"/users/{id}": {"put": {"parameters": [{"name": "id", "in": "path", "schema": {"type": "integer"}}]}}},
+        {"/users/{id}": {"get": {}}},
+    ],
+)
+def test_an_operation_that_cannot_be_built_is_not_reached(paths: dict[str, Any]) -> None:
+    node = {"properties": {"next": {"$ref": "#/components/schemas/Node"}}, "required": ["next"]}
+    derived = derive(paths, components={"schemas": {"Node": node}})
+    assert not derived.requests
+    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.CANNOT_BUILD]
+
+
+def test_the_number_of_requests_is_bounded() -> None:
+    derived = derive({f"/page{number}": {"get": {}} for number in range(openapi.MAX_REQUESTS + 1)})
+    assert len(derived.requests) == openapi.MAX_REQUESTS
+    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.TOO_MANY_REQUESTS]
+
+
+@pytest.mark.parametrize("text", ["<html></html>", "{", '{"openapi": "3.0.0"}'])
+def test_other_documents_are_refused(text: str) -> None:
+    with pytest.raises(UsageError):
+        openapi.parse_document(text, "api.json")
