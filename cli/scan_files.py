@@ -121,7 +121,8 @@ def _public_source(source: RequestSource, secrets: Secrets, folder: Path) -> Req
         return source._replace(file=Path(os.path.relpath(source.file.resolve(), folder.resolve())))
     if isinstance(source, CommandSource):
         return source
-    request = RecordedRequest(source.url, source.method, source.headers, source.body)
+    is_text = source.body is None or isinstance(source.body, str)
+    request = RecordedRequest(source.url, source.method, source.headers, source.body if is_text else None)
     try:
         request = move_credentials_to_headers(request)
     except UsageError:
@@ -133,10 +134,10 @@ def _public_source(source: RequestSource, secrets: Secrets, folder: Path) -> Req
     for parameter in suspicious_parameters(request.path):
         url = re.sub(rf"(?<=[?&;]){re.escape(parameter)}=[^&;]+", lambda match: _hide_value(match[0]), url)
     headers = secrets.protect_headers(request.headers)
-    if request.json is not None:
-        return UrlSource(url, request.method, headers, body=secrets.protect_data(request.json))
-    if request.form is not None:
-        return UrlSource(url, request.method, headers, form=secrets.protect_data(request.form))
+    if (data := request.json if is_text else source.body) is not None:
+        return UrlSource(url, request.method, headers, body=secrets.protect_data(data))
+    if (form := source.form or request.form) is not None:
+        return UrlSource(url, request.method, headers, form=secrets.protect_data(dict(form)))
     return UrlSource(url, request.method, headers, request.body)
 
 

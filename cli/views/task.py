@@ -103,6 +103,10 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
     heading = f"[bold]{escape(view.id)}[/]{mode_suffix(view)}: {colorize(status_label(view.status))}"
     if view.status not in FINAL_TASK_STATUSES and (activity := current_activity(view)):
         heading += f" ({escape(activity)})"
+    if report is not None and report.scan is not None:
+        from raftchaos.cli.views.scan import scan_parts
+
+        return [heading, *scan_parts(report.scan)]
     numeric_columns = ["iteration", "attempt", "seconds", "affected", "not matched", "could not be affected"]
     has_iterations = any(run.iteration > 1 for _, run in runs_of(view))
     has_retries = any(run.attempt > 1 for _, run in runs_of(view))

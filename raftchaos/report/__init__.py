@@ -48,12 +48,13 @@ def render_reports(*reports: TaskReport | ScanReport | MissingReport, form: str)
 
     Only `junit` accepts more than one report, or a `MissingReport`. The report of a scan must be the only one.
     """
+    from raftchaos.model.api.report import TaskReport
     from raftchaos.model.api.scan_report import ScanReport
 
     module_name = f"raftchaos.report.{form}"
     # JSON is the report as it was given, so a task's report has the same schema whether or not the task is a scan.
     if len(reports) == 1 and form != "json":
-        scan_report = getattr(reports[0], "scan", reports[0])
+        scan_report = reports[0].scan if isinstance(reports[0], TaskReport) else reports[0]
         if isinstance(scan_report, ScanReport):
             module_name = f"raftchaos.report.scan.{form}"
             reports = (scan_report,)

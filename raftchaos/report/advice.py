@@ -53,6 +53,8 @@ def advice_for(report: TaskReport) -> list[Advice]:
     """Return the suggested next steps for a report."""
     task = report.task
     search = report.search
+    if task.is_scan and task.status is not TaskStatus.REVERT_FAILED:
+        return [Advice("This scan has no stored result. Run the scan again.")]
     if search is None or task.status is TaskStatus.REVERT_FAILED:
         return _general_advice(report)
     if search.weak_spots:

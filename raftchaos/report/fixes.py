@@ -25,8 +25,12 @@ def add_timeout(names: str, setting: str = "") -> str:
     """Return the fix for a request that waits too long. `setting` says how to set the timeout, if that is known."""
     if not names:
         return "Find out what the request waits for, and limit that wait with a timeout."
-    general = f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection."
-    return f"{setting or general} When it expires, use a fallback or respond with 503."
+    if setting:
+        return f"{setting} After a timeout, use a fallback or respond with 503."
+    return (
+        f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
+        "expires, use a fallback or respond with 503."
+    )
 
 
 def reconnect(names: str) -> str:

@@ -69,6 +69,11 @@ def regression_experiment(report: TaskReport, number: int) -> RegressionExperime
         NotFound: The search found no such weak spot, or no node still stores the search's experiment document.
     """
     task = report.task
+    if task.is_scan:
+        raise UsageError(
+            f"the task {task.id} is a scan, whose requests the peer does not know",
+            hint="scan again with --save-experiments DIR",
+        )
     if task.exploration is None:
         raise UsageError(f"the task {task.id} is not a search for weak spots", hint="leave out --experiment")
     spots = task.findings.weak_spots if task.findings else ()

@@ -54,6 +54,7 @@ from raftchaos.records.record import MAX_INT64, pack, unpack
 from raftchaos.report import render_reports
 from raftchaos.report.diagnosis import diagnose
 from raftchaos.report.diagnosis_text import describe_diagnosis
+from raftchaos.report.scan.summary import scan_report_of
 from raftchaos.report.weak_spots import summarize_search
 
 LOGGER = logging.getLogger(__name__)
@@ -260,5 +261,6 @@ def _assemble_report(
         ),
         missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
         search=summarize_search(task),
+        scan=scan_report_of(task),
     )
     return replace(evidence, diagnoses=tuple(map(describe_diagnosis, diagnose(evidence))))

@@ -26,11 +26,12 @@ export const RelativeTime = ({ ms }) =>
     "–"
   );
 
+/** A text in which the parts between backticks are rendered as code. */
+export const TextWithCode = ({ text }) =>
+  text.split("`").map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part));
+
 /** A message from the API, capitalized. Text between backticks is rendered as code. */
-export const ApiMessage = ({ text }) =>
-  capitalize(text)
-    .split("`")
-    .map((part, index) => (index % 2 ? <code key={index}>{part}</code> : part));
+export const ApiMessage = ({ text }) => <TextWithCode text={capitalize(text)} />;
 
 /** A problem's message and its hint, if there is a problem. Use the variant "notice" for one that is not an error. */
 export const ProblemAlert = ({ problem, variant = "trouble" }) =>

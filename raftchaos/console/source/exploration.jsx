@@ -1,6 +1,6 @@
 // The results of an exploration: the weak spots in the wording of its report, and a matrix of its faults.
 import { useId, useMemo, useRef, useState } from "preact/hooks";
-import { ApiMessage, Card } from "./components.jsx";
+import { ApiMessage, Card, TextWithCode } from "./components.jsx";
 import { capitalize, formatCount, formatNumber } from "./format.js";
 
 /** The states of a matrix cell, as `[symbol, label, tone]`. */
@@ -67,8 +67,6 @@ export function Exploration({ task: { id, exploration, findings, shed }, search 
     </div>
   );
 }
-
-const TextWithCode = ({ text }) => text.split("`").map((part, index) => (index % 2 ? <code>{part}</code> : part));
 
 /**
  * Return a function that gives the result for two indexes into `candidates`, the larger one first. Equal indexes stand

@@ -14,6 +14,7 @@ import {
 } from "./components.jsx";
 import { Operations } from "./proxies.jsx";
 import { Exploration } from "./exploration.jsx";
+import { Scan } from "./scan.jsx";
 import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
 import { useHasRole } from "./session.js";
 import { Timeline } from "./timeline.jsx";
@@ -63,25 +64,47 @@ export function Task({ name: id }) {
         {task.name}
       </PageTitle>
       <Verdict task={task} report={report} />
+      {task.isScan ? (
+        <ScanResults report={report} problem={reportProblem} ended={ended} />
+      ) : (
+        <ExperimentResults task={taskWithRuns} report={report} problem={reportProblem} hasBegun={Boolean(reportPath)} />
+      )}
+      <TaskDetails task={task} />
+    </>
+  );
+}
+
+function ScanResults({ report, problem, ended }) {
+  if (report?.scan) return <Scan scan={report.scan} />;
+  if (ended && !report) return <Loading problem={problem} />;
+  return (
+    <Card title="Findings">
+      <p class="none">{ended ? "This scan has no stored result." : "The findings appear when the scan has ended."}</p>
+    </Card>
+  );
+}
+
+function ExperimentResults({ task, report, problem, hasBegun }) {
+  return (
+    <>
       {report?.diagnoses?.length > 0 && <Diagnoses diagnoses={report.diagnoses} />}
       {report?.search && <Exploration task={report.task} search={report.search} />}
       {report && <Clients report={report} />}
       <Card title="What happened when" class="timeline">
         {report ? (
-          <Timeline task={taskWithRuns} report={report} />
-        ) : reportPath ? (
-          <Loading problem={reportProblem} />
+          <Timeline task={task} report={report} />
+        ) : hasBegun ? (
+          <Loading problem={problem} />
         ) : (
           <p class="none">No fault has begun yet.</p>
         )}
       </Card>
-      {report?.probes.length > 0 && <Probes probes={report.probes} ended={ended} />}
+      {report?.probes.length > 0 && <Probes probes={report.probes} ended={hasEnded(task)} />}
       {report && <Dependencies report={report} />}
       {report?.operations?.faults && (
         <Operations title="Commands and queries under faults" rows={report.operations.faults} />
       )}
-      <AffectedTargets task={taskWithRuns} />
-      <TaskDetails task={task} />
+      <AffectedTargets task={task} />
     </>
   );
 }
@@ -96,7 +119,7 @@ function TaskActions({ task }) {
   if (hasEnded(task)) {
     return (
       <>
-        {isOperator && <ActionButton perform={rerun}>Run again</ActionButton>}
+        {isOperator && !task.isScan && <ActionButton perform={rerun}>Run again</ActionButton>}
         <ActionButton class="primary" needs={PEER} perform={() => openApiPage(encodePath`/tasks/${task.id}/page`)}>
           Report
         </ActionButton>
@@ -111,7 +134,7 @@ function TaskActions({ task }) {
           Approve
         </ActionButton>
       )}
-      {["running", "paused"].includes(task.status) && (
+      {["running", "paused"].includes(task.status) && !task.isScan && (
         <ActionButton perform={commandHandler(task.status === "paused" ? "resume" : "pause")}>
           {task.status === "paused" ? "Continue" : "Pause"}
         </ActionButton>
@@ -149,12 +172,12 @@ function Verdict({ task, report }) {
   const progressText =
     STATUS_EXPLANATIONS[task.status] ??
     (report?.search?.progress ? capitalize(report.search.progress) : describeCurrentStep(task));
-  const conclusion = report?.sentence && `${capitalize(report.sentence)}.`;
+  const conclusion = report?.scan?.summary ?? (report?.sentence && `${capitalize(report.sentence)}.`);
   const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
   let headline;
   if (brokeIn) headline = `The service did not survive “${task.steps[brokeIn.step]?.name ?? "a step"}”`;
   else if (ended) headline = conclusion;
-  else headline = progressText;
+  else headline = task.isScan && task.status === "running" ? "The scan is running." : progressText;
   return (
     <div class={`verdict ${brokeIn ? "bad" : toneOf(verdict ?? task.status)}`}>
       <p role="status">
@@ -170,8 +193,8 @@ function Verdict({ task, report }) {
           {!ended && progressText} {conclusion}
         </p>
       )}
-      {report && <Impact task={task} report={report} />}
-      {!ended && (
+      {report && !task.isScan && <Impact task={task} report={report} />}
+      {!ended && !task.isScan && (
         <progress value={task.progress} aria-label="Progress">
           {Math.round(task.progress * 100)} %
         </progress>
@@ -313,13 +336,15 @@ const TaskDetails = ({ task }) => (
         {formatNames(task.targets, 6)} ({camelCaseToWords(task.mode)})
       </dd>
     </div>
-    <div>
-      <dt>Steps</dt>
-      <dd>
-        {formatCount(task.stepCount, "step")},{" "}
-        {formatDuration(task.steps.reduce((sum, step) => sum + step.durationSeconds, 0))} of faults
-      </dd>
-    </div>
+    {!task.isScan && (
+      <div>
+        <dt>Steps</dt>
+        <dd>
+          {formatCount(task.stepCount, "step")},{" "}
+          {formatDuration(task.steps.reduce((sum, step) => sum + step.durationSeconds, 0))} of faults
+        </dd>
+      </div>
+    )}
     {task.approvedBy && (
       <div>
         <dt>Approved by</dt>

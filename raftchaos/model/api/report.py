@@ -20,6 +20,7 @@ from raftchaos.model.api.analytics import Anomaly
 from raftchaos.model.api.base import ApiObject, ApiResponse, MissingNode
 from raftchaos.model.api.diagnosis import ReportedDiagnosis
 from raftchaos.model.api.faults import OperationView
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
@@ -307,3 +308,5 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
     search: SearchSummary | None = None
     """The summary of the search for weak spots, or null if the task is not a search or has not started."""
+    scan: ScanReport | None = None
+    """The findings of a scan, or null if the task is not a scan or has no result."""

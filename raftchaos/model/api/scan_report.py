@@ -35,7 +35,7 @@ class ReportedFinding(ApiObject, frozen=True):
     check: CheckName
     severity: Severity
     title: str
-    """The check and the dependency, such as "No timeout for redis"."""
+    """The check and the dependency, such as "Retry storm against redis"."""
     text: str
     """What was observed, in full sentences."""
     fix: str

@@ -73,7 +73,7 @@ class Probe(SpecModel):
     request: Annotated[
         RequestReference,
         'Name of a request of the experiment\'s `application`, or "*" for one probe of each request. It supplies the '
-        "name, the type, and defaults for parameters and expect.",
+        "name, the type, and defaults for parameters and expect. A null in expect removes such a default.",
     ] = None
     parameters: Annotated[dict[str, Any], "Parameters of this type of probe."] = {}
     expect: Annotated[dict[str, Any], "The expected result. Its fields depend on the type of the probe."] = {}

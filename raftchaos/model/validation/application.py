@@ -159,6 +159,9 @@ class _Expansion:
             self._probe_names.setdefault(entry["name"], []).append(probe["name"])
         probe["parameters"] = self._build_parameters(entry.get("parameters", {}), request_index, (*path, "parameters"))
         probe["expect"] = self._inherit(entry.get("expect", {}), (*path, "expect"), "requests", request_index, "expect")
+        if isinstance(probe["expect"], Mapping):
+            # A null keeps the probe from inheriting an expectation of the application.
+            probe["expect"] = {key: value for key, value in probe["expect"].items() if value is not None}
         below_ms = _as_mapping(probe["expect"]).get("belowMs")
         timeout = entry.get("timeoutSeconds", 0)
         # A timeout that the experiment sets is raised only if it would end before the latency limit.

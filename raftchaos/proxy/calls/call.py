@@ -46,6 +46,7 @@ class ActiveCall:
         "selected_by",
         "started_at",
         "status",
+        "stores_unsafe_write",
         "toxics",
         "undelivered_bytes",
     )
@@ -71,6 +72,8 @@ class ActiveCall:
         """Whether the reply is an error."""
         self.status: int | None = None
         self.rows_changed: int | None = None
+        self.stores_unsafe_write = False
+        """Whether the reply confirms a write that is not idempotent: this call's, or one that this call commits."""
         self.selected_by: list[TrafficFault] = []
         """The faults whose parameter `call` selects this call."""
         self.affected_by: list[TrafficFault] = []

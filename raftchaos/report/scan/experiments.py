@@ -47,6 +47,8 @@ _ONE_PER_REQUEST: Final = 1.5
 """A limit that tells one call per request from two, although a request may overlap the start or the end of a fault."""
 _FEW_ATTEMPTS: Final = 5
 """A limit that allows the first attempt and three retries, which is the default of many clients."""
+_STORM_REDUCTION: Final = 3
+"""The factor by which a large storm must shrink. Its request may make several calls, each with a few attempts."""
 _LONG_RETRY_AFTER_SECONDS: Final = 2 * _STEP_SECONDS
 """A pause that outlasts the fault, so that every repetition during the fault comes too early."""
 _MAX_BLOCKED_PROBES: Final = 3
@@ -129,11 +131,13 @@ def _check_spec(finding: Finding, result: ScanResult, sources: Mapping[str, Requ
             return {"steadyState": [probe], "steps": _steps(lasting_faults, timeout + _STEP_SECONDS)}
         case results.LaterRequestsFailed():
             # With one request a second, a number of failed requests takes as many seconds.
-            return _recovery_spec(finding, probe | {"intervalSeconds": 1}, _QUICK_RECOVERY_SECONDS)
-        case results.NeverRecovered(_, waited_seconds):
-            return _recovery_spec(finding, probe, math.ceil(waited_seconds))
+            return _recovery_spec(finding, [probe | {"intervalSeconds": 1}], _QUICK_RECOVERY_SECONDS)
+        case results.NeverRecovered(_, waited_seconds, outcome):
+            # A service with a fallback keeps working. Only the dependency's traffic shows whether it has reconnected.
+            probes = [probe, _traffic_probe(finding.dependency)] if outcome.is_good else [probe]
+            return _recovery_spec(finding, probes, math.ceil(waited_seconds))
         case results.ServiceExited():
-            return _recovery_spec(finding, probe, _STEP_SECONDS)
+            return _recovery_spec(finding, [probe], _STEP_SECONDS)
         case results.WriteRepeated():
             return _assertion_spec(probe, lasting_faults, {"writesPerRequestBelow": _ONE_PER_REQUEST})
         case results.FailedWriteConfirmed():
@@ -142,7 +146,8 @@ def _check_spec(finding: Finding, result: ScanResult, sources: Mapping[str, Requ
             probe = _strict(probe, _status_only(probe, (normal_status, 429, "5xx")))
             return {"steadyState": [probe], "steps": _steps(lasting_faults, _STEP_SECONDS)}
         case results.RapidRetries(attempts):
-            return _assertion_spec(probe, lasting_faults, {"attemptsPerRequestBelow": min(_FEW_ATTEMPTS, attempts - 1)})
+            limit = max(_FEW_ATTEMPTS, attempts // _STORM_REDUCTION)
+            return _assertion_spec(probe, lasting_faults, {"attemptsPerRequestBelow": limit})
         case results.RetryAfterIgnored():
             faults = [_with_long_retry_after(fault) for fault in lasting_faults]
             # The probe must give up on a service that waits as asked, or none of its checks would end in time.
@@ -165,9 +170,9 @@ def _check_spec(finding: Finding, result: ScanResult, sources: Mapping[str, Requ
             assert_never(finding.evidence)
 
 
-def _recovery_spec(finding: Finding, probe: Json, seconds: int) -> Json:
+def _recovery_spec(finding: Finding, probes: list[Json], seconds: int) -> Json:
     return {
-        "steadyState": [probe | {"during": ["before", "after"]}],
+        "steadyState": [probe | {"during": ["before", "after"]} for probe in probes],
         "recoverWithinSeconds": seconds,
         "steps": _steps([_fault(fault) for fault in finding.faults], _BRIEF_STEP_SECONDS),
     }
@@ -212,6 +217,12 @@ def _probe(name: str, source: RequestSource) -> Json:
         "intervalSeconds": _PROBE_INTERVAL_SECONDS,
         "timeoutSeconds": _PROBE_TIMEOUT_SECONDS,
     }
+
+
+def _traffic_probe(proxy: str) -> Json:
+    """Return a probe that holds while the requests of another probe reach a dependency."""
+    expect = {"requestsPerSecondAbove": 1}
+    return {"name": _label(f"calls to {proxy}"), "type": "traffic", "parameters": {"proxy": proxy}, "expect": expect}
 
 
 def _request_fields(source: RequestSource) -> Json:

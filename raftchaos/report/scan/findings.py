@@ -14,7 +14,7 @@ from raftchaos.report.scan.libraries import client_advice
 from raftchaos.report.text import count_of, format_duration, format_latency, format_names
 
 _TITLES: Final = {
-    CheckName.TIMEOUT: "No timeout for {}",
+    CheckName.TIMEOUT: "Missing or long timeout for {}",
     CheckName.RECOVERY: "Poor recovery from a fault at {}",
     CheckName.DUPLICATE_WRITE: "Duplicate write to {}",
     CheckName.SWALLOWED_ERROR: "Swallowed error from {}",
@@ -123,8 +123,9 @@ def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - 
             cause = f"When {call} failed at {name}" if finding.calls else f"With {name} down"
             return f"{cause}, {request} got {status} (normally {normal_status})."
         case results.RapidRetries(attempts, duration_seconds):
+            action = f"sent {call}" if finding.calls else "tried to connect"
             return (
-                f"While {name} was failing, one {request} tried {call} {attempts} times in "
+                f"While {name} was failing, a single {request} {action} {attempts} times in "
                 f"{_precise_duration(duration_seconds)}."
             )
         case results.RetryAfterIgnored(retry_after_seconds, waited_seconds):
@@ -133,11 +134,11 @@ def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - 
                 f"repeated {call} after {_precise_duration(waited_seconds)}."
             )
         case results.OtherRequestsBlocked(blocked_requests, concurrent_requests, waited_seconds):
-            verb = "does" if len(blocked_requests) == 1 else "do"
+            subject = "it does" if len(blocked_requests) == 1 else "they do"
             return (
-                f"While {count_of(concurrent_requests, 'request')} ({request}) waited for {name}, "
-                f"{format_names(blocked_requests)}, which {verb} not use it, hung for "
-                f"{_precise_duration(waited_seconds)} too."
+                f"While {name} hung and {request} was sent {_times(concurrent_requests)} at once, "
+                f"{format_names(blocked_requests)} did not succeed within {_precise_duration(waited_seconds)} either, "
+                f"although {subject} not use {name}."
             )
         case results.SequentialCalls(calls, added_latency_seconds, normal_seconds, slowed_seconds):
             return (
@@ -188,6 +189,8 @@ def _fix(finding: Finding, dependency: Dependency) -> list[str]:
 
 def _past_fault(finding: Finding) -> str:
     fault_type = finding.faults[0].type if finding.faults else ""
+    if fault_type == "reset_peer" and not finding.calls:
+        return f"a short outage of {finding.dependency}"
     return _PAST_FAULTS.get(fault_type, "{} failed for a while").format(finding.dependency)
 
 

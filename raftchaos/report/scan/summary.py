@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.model.api.scan_report import FORMAT_VERSION, AcceptedFinding, ReportedFinding, ScanReport
+from raftchaos.model.api.tasks import TaskView
+from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.scan.results import Dependency, NotReachedReason, ScanResult, Severity
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.report.scan.coverage import dependency_matrix, describe_destination, describe_not_reached
@@ -44,6 +48,17 @@ def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
         result=result,
     )
+
+
+def scan_report_of(task: TaskView) -> ScanReport | None:
+    """Return the report of a scan's task, or None if the task has no stored scan."""
+    if task.scan is None:
+        return None
+    report = build_scan_report(task.scan.result, task.id, [*map(AcceptedFinding, task.scan.accepted)])
+    if task.verdict is None or task.verdict is report.verdict:
+        return report
+    # Something other than the result has decided the task, such as a fault that could not be reverted.
+    return replace(report, verdict=task.verdict, summary=as_sentence(explain_verdict(task)))
 
 
 def new_findings(report: ScanReport) -> list[ReportedFinding]:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 import psutil
 import pytest
 
+from raftchaos.cli.views.task import task_parts
 from raftchaos.client import Client, Credentials, ScanSession
 from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.model.scan.results import CheckName, Finding, PassedCheck, ScanResult, Severity, StillWaiting
@@ -15,6 +16,8 @@ from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.roles import Role
 from raftchaos.model.state.statuses import TaskStatus, Verdict
+from raftchaos.report import FORMATS, render_reports
+from raftchaos.report.scan.summary import build_scan_report
 from raftchaos.subprocesses.local_peer import PeerProcess
 from tests.support.services.ok_service import get_status, ok_service
 
@@ -83,6 +86,17 @@ async def test_a_scan_injects_records_and_stores_its_result(client: Client, web:
     assert (await client.report(task.id, anomalies=False)).task.scan == StoredScan(result)
     with pytest.raises(Refused):
         await client.rerun(task.id)
+
+
+async def test_the_report_of_a_scan_shows_its_findings(client: Client, web: str) -> None:
+    async with await client.start_scan(["web"]) as session:
+        task = await session.finish(ScanResult(findings=(TIMEOUT,)))
+    report = await client.report(task.id, anomalies=False)
+    assert report.scan == build_scan_report(ScanResult(findings=(TIMEOUT,)), task.id)
+    (finding,) = report.scan.findings
+    for form in FORMATS:
+        assert finding.text in render_reports(report, form=form)
+    assert any(finding.title in str(part) for part in task_parts(task, report))
 
 
 async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> None:

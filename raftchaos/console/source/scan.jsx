@@ -1,0 +1,66 @@
+// The results of a scan, in the wording of its report: the findings, the matrix, and what the scan left out.
+import { Card, Table, TextWithCode } from "./components.jsx";
+
+const SEVERITY_TONES = { high: "bad", medium: "doubt", low: "calm" };
+
+export function Scan({ scan: { findings, matrix, notReached, untouched } }) {
+  const newFindings = findings.filter((finding) => !finding.accepted);
+  const acceptedFindings = findings.filter((finding) => finding.accepted);
+  return (
+    <>
+      <Findings title="Findings" findings={newFindings} />
+      {matrix.rows.length > 0 && <DependencyMatrix matrix={matrix} />}
+      <Findings title="Accepted findings" findings={acceptedFindings} />
+      <Notes title="Not reached" texts={notReached} />
+      <Notes title="Not touched" texts={untouched} />
+    </>
+  );
+}
+
+const Findings = ({ title, findings }) =>
+  findings.length > 0 && (
+    <Card title={title}>
+      <ol class="spots scan-findings">
+        {findings.map((finding) => (
+          <li key={finding.fingerprint}>
+            <strong>{finding.title}</strong>{" "}
+            <span class={`state ${SEVERITY_TONES[finding.severity]}`}>{finding.severity}</span>
+            <p>{finding.text}</p>
+            <p class="soft">
+              Fix: <TextWithCode text={finding.fix} />
+            </p>
+          </li>
+        ))}
+      </ol>
+    </Card>
+  );
+
+const renderNeed = ({ need, text }) => (need === "required" ? <strong>{text}</strong> : text);
+
+const DependencyMatrix = ({ matrix: { dependencies, rows, notes, legend } }) => (
+  <Card title="What each request needs">
+    <Table
+      label="Requests and their dependencies"
+      rowKey={(row) => row.request}
+      rows={rows}
+      columns={[
+        ["Request", (row) => row.request],
+        ...dependencies.map((name, index) => [name, (row) => renderNeed(row.cells[index])]),
+      ]}
+    />
+    <p class="soft hint">{[legend, ...notes].join(" ")}</p>
+  </Card>
+);
+
+const Notes = ({ title, texts }) =>
+  texts.length > 0 && (
+    <Card title={title}>
+      <ul>
+        {texts.map((text) => (
+          <li key={text}>
+            <TextWithCode text={text} />
+          </li>
+        ))}
+      </ul>
+    </Card>
+  );
