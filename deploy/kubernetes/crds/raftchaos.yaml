@@ -146,7 +146,8 @@ spec:
                       - file
                     request:
                       description: Name of a request of the experiment's `application`, or "*" for one probe of each request.
-                        It supplies the name, the type, and defaults for parameters and expect.
+                        It supplies the name, the type, and defaults for parameters and expect. A null in expect removes such
+                        a default.
                       type: string
                     parameters:
                       description: Parameters of this type of probe.
