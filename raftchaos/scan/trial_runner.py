@@ -9,7 +9,7 @@ from typing import Final
 
 from raftchaos.core.scan.checks.isolation import CONCURRENT_REQUESTS, bystander_timeout
 from raftchaos.core.scan.knowledge import Knowledge
-from raftchaos.core.scan.trials import Observation, Procedure, Recovery, Trial
+from raftchaos.core.scan.trials import Observation, Procedure, Recovery, Stage, Trial
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.health import Health
 from raftchaos.scan.held_calls import HeldCalls
@@ -95,12 +95,13 @@ class TrialRunner:
             await self._tracer.revert_all()
             await sends.wait([send], profile.patience_seconds)
         await self._tracer.watch(grace_seconds)
-        # A client that already knows that its connection is broken can fail without any traffic.
-        took_effect = self._took_effect(trial, faults, send.sent_at) or not (trial.call or response.outcome.is_good)
+        took_effect = self._took_effect(trial, faults, send.sent_at)
         calls = profile.own_calls(self._tracer.calls_since(send.sent_at), self._knowledge.background)
         return Observation(trial, response.outcome, response.seconds, took_effect, calls)
 
     def _took_effect(self, trial: Trial, faults: Sequence[TrialFault], sent_at: float) -> bool:
+        if trial.stage is Stage.OUTAGE:
+            return True  # A client whose idle connection has been reset notices the outage without any call.
         if not trial.call:
             return all(map(self._tracer.has_affected_traffic, faults))
         affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]

@@ -220,7 +220,7 @@ class ScannedRequest(Record, frozen=True):
 
 
 class NotReachedReason(StrEnum):
-    """Why a part of a scan has no result."""
+    """The reason why a part of a scan has no result."""
 
     REQUEST_FAILS = "request_fails"
     """The request fails even without faults."""

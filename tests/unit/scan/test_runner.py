@@ -1,0 +1,215 @@
+"""The scan runner, against small services in this process whose dependencies are behind real proxies."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import socket
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass
+
+import aiohttp
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.clock import SystemClock
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
+from raftchaos.core.ports.scan import ScanCommand
+from raftchaos.core.scan.settings import ScanSettings
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.model.scan.progress import TrialStarted
+from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, ScanResult
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan.runner import Scanner
+from tests.support.services.ok_service import ok_service
+
+RUN = "s/1/0/n1/1#0"
+SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
+CLIENT_TIMEOUT_SECONDS = 0.2
+
+
+class Dependencies:
+    """The HTTP dependencies "a" and "b" behind the proxies of a data plane, and a scan session on that data plane."""
+
+    def __init__(self, plane: DataPlane, client: aiohttp.ClientSession) -> None:
+        self._plane = plane
+        self._client = client
+        self._addresses: dict[str, str] = {}
+        self._sequence = itertools.count(1)
+        self.faults: Sequence[TrialFault] = ()
+
+    async def open(self, upstream: str) -> None:
+        for name in "ab":
+            listener = socket.create_server(("127.0.0.1", 0))
+            listener.setblocking(False)
+            self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
+            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, SystemClock.boot() + 100))
+        self._plane.exchange_scan(ScanCommand(RUN, SystemClock.boot(), True))
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
+        command = ScanCommand(RUN, SystemClock.boot(), sequence=next(self._sequence), faults=self.faults)
+        return self._plane.exchange_scan(command).trace
+
+    async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
+        """Call a dependency once, and return whether that succeeded."""
+        with contextlib.suppress(aiohttp.ClientError, TimeoutError):
+            url = f"http://{self._addresses[name]}/items{query}"
+            async with asyncio.timeout(timeout), self._client.post(url) as response:
+                return response.ok
+        return False
+
+
+@dataclass
+class Endpoint:
+    """A request whose handler returns a status."""
+
+    name: str
+    handler: Callable[[], Awaitable[int]]
+    writes: bool = False
+    is_concurrent: bool = True
+
+    async def prepare(self) -> None:
+        """Do nothing, because there is no login."""
+
+    async def send(self, timeout: float) -> Outcome:
+        try:
+            status = await asyncio.wait_for(self.handler(), timeout)
+        except TimeoutError:
+            return Outcome(OutcomeKind.NO_RESPONSE)
+        return Outcome(OutcomeKind.GOOD if status == 200 else OutcomeKind.BAD_STATUS, status)
+
+
+class FragileService:
+    """A service that exits when a call fails."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._exit_code: int | None = None
+
+    def exit_code(self) -> int | None:
+        return self._exit_code
+
+    async def restart(self) -> None:
+        self._exit_code = None
+
+    async def handle(self) -> int:
+        if self._exit_code is None and not await self._dependencies.call("a"):
+            self._exit_code = 1
+        return 200 if self._exit_code is None else 503
+
+
+@pytest.fixture
+async def dependencies() -> AsyncIterator[Dependencies]:
+    plane = DataPlane(SystemClock())
+    async with ok_service() as upstream, aiohttp.ClientSession() as client:
+        opened = Dependencies(plane, client)
+        await opened.open(upstream)
+        yield opened
+        await plane.stop()
+
+
+def fingerprints(result: ScanResult) -> set[str]:
+    return {finding.fingerprint for finding in result.findings}
+
+
+async def test_each_missing_timeout_is_blamed_on_its_own_dependency(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        await dependencies.call("a", timeout=None)
+        return 200 if await dependencies.call("b", timeout=None) else 503
+
+    result = await Scanner(dependencies, [Endpoint("GET /cart", cart)], settings=SETTINGS).run()
+
+    assert fingerprints(result) == {"timeout:a", "timeout:b"}
+    assert [cell.need for cell in result.requests[0].needs] == [Need.OPTIONAL, Need.REQUIRED]
+    assert result.is_complete
+
+
+async def test_a_request_that_is_queued_behind_a_held_call_is_not_blamed(dependencies: Dependencies) -> None:
+    lock = asyncio.Lock()
+
+    async def careful() -> int:
+        await dependencies.call("a")
+        async with lock:
+            return 200
+
+    async def careless() -> int:
+        async with lock:
+            return 200 if await dependencies.call("b", timeout=None) else 503
+
+    endpoints = [Endpoint("GET /careful", careful), Endpoint("GET /careless", careless)]
+    result = await Scanner(dependencies, endpoints, settings=SETTINGS).run()
+
+    assert fingerprints(result) == {"timeout:b", "isolation:b"}
+    assert PassedCheck(CheckName.TIMEOUT, "GET /careful", "a") in result.passed
+
+
+async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(dependencies: Dependencies) -> None:
+    open_until = 0.0
+    failure_statuses = itertools.chain([401], itertools.repeat(503))
+
+    async def guarded() -> int:
+        nonlocal open_until
+        if SystemClock.boot() < open_until:
+            return 503
+        if await dependencies.call("a", timeout=0.5):
+            return 200
+        status = next(failure_statuses)
+        if status == 401:
+            open_until = SystemClock.boot() + 0.3
+        return status
+
+    async def poll() -> None:
+        while True:
+            await dependencies.call("a", query="?poll")
+            await asyncio.sleep(0.03)
+
+    async with asyncio.TaskGroup() as tasks:
+        poller = tasks.create_task(poll())
+        result = await Scanner(dependencies, [Endpoint("GET /cart", guarded)], settings=SETTINGS).run()
+        poller.cancel()
+
+    assert result.findings == ()
+    assert [call.count for call in result.requests[0].calls] == [1]
+    not_reached = {(entry.check, entry.reason) for entry in result.not_reached}
+    assert (CheckName.WRONG_STATUS, NotReachedReason.NOT_REPRODUCED) in not_reached
+
+
+async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    result = await Scanner(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
+    assert fingerprints(result) == {"recovery:a:exited"}
+    assert result.is_complete
+
+
+async def test_a_service_that_cannot_be_restarted_ends_the_scan(dependencies: Dependencies) -> None:
+    endpoint = Endpoint("GET /cart", FragileService(dependencies).handle)
+    result = await Scanner(dependencies, [endpoint], settings=ScanSettings(1.0, recovery_seconds=0.3)).run()
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
+    assert result.stopped_by is NotReachedReason.SERVICE_DOWN
+    assert PassedCheck(CheckName.TIMEOUT, "GET /cart", "a") not in result.passed
+
+
+async def test_a_canceled_scan_reverts_its_faults_and_lists_the_rest(dependencies: Dependencies) -> None:
+    has_begun_holding = False
+
+    def note_progress(event: object) -> None:
+        nonlocal has_begun_holding
+        has_begun_holding = isinstance(event, TrialStarted) and event.check is CheckName.TIMEOUT
+
+    async def cart() -> int:
+        if has_begun_holding and dependencies.faults:
+            scanner.cancel()
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    scanner = Scanner(dependencies, [Endpoint("GET /cart", cart)], on_event=note_progress)
+    result = await scanner.run()
+
+    assert result.stopped_by is NotReachedReason.CANCELED
+    assert dependencies.faults == ()
+    assert (CheckName.TIMEOUT, NotReachedReason.CANCELED) in {
+        (entry.check, entry.reason) for entry in result.not_reached
+    }
