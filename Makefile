@@ -119,6 +119,7 @@ format: $(READY)
 
 # failover.py needs root to create network namespaces.
 bench: $(READY)
+	$(BIN)/python benchmarks/capture.py
 	$(BIN)/python benchmarks/cluster.py
 	$(BIN)/python benchmarks/consensus.py
 	$(BIN)/python benchmarks/console.py

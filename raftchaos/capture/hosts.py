@@ -53,7 +53,7 @@ class HostResolver:
 
     def __init__(self) -> None:
         self._addresses_by_name: dict[str, list[str]] = {}
-        self._refresh: asyncio.Future[object] | None = None
+        self._refresh: asyncio.Task[None] | None = None
         self._refreshed_at = -math.inf
 
     async def add(self, patterns: Iterable[HostPattern]) -> None:
@@ -72,7 +72,7 @@ class HostResolver:
         """Resolve all names again, unless that has just been done."""
         is_due = time.monotonic() - self._refreshed_at > _RESOLVE_INTERVAL_SECONDS
         if self._refresh is None or (self._refresh.done() and is_due):
-            self._refresh = asyncio.ensure_future(self._resolve_all())
+            self._refresh = asyncio.create_task(self._resolve_all())
         await asyncio.shield(self._refresh)
 
     async def close(self) -> None:

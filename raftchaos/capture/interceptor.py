@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.address import UNIX_PREFIX
 from raftchaos.capture.addresses import MAX_SOCKADDR_BYTES, decode_sockaddr, encode_sockaddr, socket_address
-from raftchaos.capture.listeners import Listener, ListenerTable
+from raftchaos.capture.listeners import Listener, ListenerTable, refuses_at_once
 from raftchaos.capture.messages import PassedUntouched, Route, RouteAnswer, RouteQuery
 from raftchaos.capture.notifications import ConnectCall, Notifications
 from raftchaos.model.scan.untouched import UntouchedReason
@@ -105,6 +105,7 @@ class Interceptor:
         if query is None:
             return
         route = answer.route
+        self._routes.pop(query.attempt.destination, None)
         if route.is_reusable:
             if len(self._routes) >= _MAX_CACHED_ROUTES:
                 del self._routes[next(iter(self._routes))]
@@ -157,13 +158,18 @@ class Interceptor:
             self._follow(attempt, Route(reason=obstacle))
             return
         cached = self._routes.get(attempt.destination)
-        if cached is not None and cached.server == server and cached.proxy == self._find_proxy(cached.route):
+        if cached is not None and cached.server == server and self._still_holds(cached, attempt.destination):
             self._follow(attempt, cached.route)
         elif self._is_router_responsive:
             self._queries[attempt.call.id] = _Query(attempt, server, time.monotonic() + _QUERY_TIMEOUT_SECONDS)
             self._send(RouteQuery(attempt.call.id, attempt.destination))
         else:
             self._follow(attempt, Route(reason=UntouchedReason.NO_PROXY))
+
+    def _still_holds(self, cached: _CachedRoute, destination: str) -> bool:
+        if cached.route.is_for_closed_port:
+            return refuses_at_once(destination)
+        return cached.proxy == self._find_proxy(cached.route)
 
     def _find_proxy(self, route: Route) -> Listener | None:
         return self._listeners.find(route.proxy) if route.proxy else None

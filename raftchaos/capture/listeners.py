@@ -117,6 +117,14 @@ def _find_unix_listener(path: str) -> Listener | None:
     return Listener(status.st_ino, status.st_uid, status.st_ctime_ns)
 
 
+def refuses_at_once(address: str) -> bool:
+    """Return whether a TCP connection is refused without any delay, as at a closed port of this machine."""
+    host, port = split_address(address)
+    with socket.socket(family_of(host), socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as probe:
+        probe.connect_ex((host, port))
+        return probe.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) == errno.ECONNREFUSED
+
+
 def is_local_host(host: str) -> bool:
     """Return whether an IP address belongs to this machine. No packet is sent."""
     if host.startswith("127.") or host == "::1":

@@ -24,7 +24,7 @@ class Start(Record, frozen=True, tag=True):
 
 
 class Route(Record, frozen=True):
-    """Where the connections to a destination go. Without a proxy, they go to the destination itself."""
+    """The path of the connections to a destination: through a proxy, or else directly."""
 
     proxy: str = ""
     """The address at which the proxy listens."""
@@ -34,6 +34,8 @@ class Route(Record, frozen=True):
     """Why the destination is untouched. It is None if there is nothing to report, as when the destination refuses."""
     is_reusable: bool = False
     """Whether the route holds for as long as the same sockets listen at the destination and at the proxy."""
+    is_for_closed_port: bool = False
+    """Whether it also holds only while the port refuses. A DNAT rule can open a local port without any listener."""
 
 
 class RouteAnswer(Record, frozen=True, tag=True):

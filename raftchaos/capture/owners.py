@@ -19,7 +19,7 @@ _UNIX_PATH_COLUMN: Final = 7  # In /proc/net/unix.
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
-    """What this user can see of the process behind a listening socket."""
+    """The process behind a listening socket, as far as this user can see it."""
 
     owner: Program | None = None
     lineage: tuple[int, ...] = ()

@@ -1,7 +1,8 @@
 """The pure decision whether a destination gets faults, and what its proxy is called.
 
 Only servers on this machine and hosts that the user has named get faults. A local address can hide a production system,
-so the decision depends on the program that listens there. In doubt, a destination stays untouched.
+so the decision depends on the program that listens there. If that is unclear, the destination stays
+untouched.
 """
 
 from __future__ import annotations
@@ -52,6 +53,8 @@ _SERVICES_BY_SOCKET_NAME: Final = {
 """Well-known services by the start of the file name of their Unix socket."""
 _INTERPRETERS: Final = re.compile(r"(python|pypy|ruby|perl|node|java|beam)[.\w]*")
 _CONTAINER_FORWARDER: Final = "docker-proxy"
+_CONTAINER_ENGINE: Final = "dockerd"
+_CONTAINER_API_PORTS: Final = (2375, 2376)
 _DNS_PORT: Final = 53
 _WEB_PORTS: Final = (80, 443)
 _AMBIGUOUS_SERVICE: Final = "S3"
@@ -95,7 +98,7 @@ class Program:
 
 @dataclass(frozen=True, slots=True)
 class Destination:
-    """What is known about the address to which a program connects."""
+    """The facts about the address to which a program connects."""
 
     host: str = ""
     """The IP address, or an empty string for a Unix socket."""
@@ -104,6 +107,8 @@ class Destination:
     is_local: bool = True
     named_as: str = ""
     """The name by which the user has allowed faults for this destination, if the user has."""
+    is_named_exactly: bool = False
+    """Whether the user has named this very port or socket, rather than a whole host."""
     has_listener: bool = True
     """Whether a socket listens there. A local address can also accept connections through a DNAT rule."""
     owner: Program | None = None
@@ -162,9 +167,10 @@ def _object_to_owner(destination: Destination, owner: Program) -> UntouchedReaso
         return UntouchedReason.TUNNEL
     if _is_raftchaos(owner):
         return UntouchedReason.RAFTCHAOS
-    if destination.is_command or (destination.is_descendant and not owner.service):
+    is_own = destination.is_command or (destination.is_descendant and not owner.service)
+    if is_own and not destination.is_named_exactly:
         return UntouchedReason.OWN_PROCESS
-    if owner.matches(_SYSTEM_PROGRAMS):
+    if owner.matches(_SYSTEM_PROGRAMS) and not is_container(destination):
         return UntouchedReason.SYSTEM_SOCKET
     return None
 
@@ -191,6 +197,10 @@ def _is_evidently_a_server(destination: Destination) -> bool:
 
 def _container_port(destination: Destination) -> int | None:
     """Return the port inside the container, if the destination is a port that Docker has published."""
+    # Without its forwarding process, Docker itself holds each published port, and a DNAT rule does the rest.
+    is_engine = destination.owner is not None and _CONTAINER_ENGINE in destination.owner.names
+    if is_engine and not destination.path and destination.port not in _CONTAINER_API_PORTS:
+        return destination.port
     for program in [destination.owner] if destination.owner else destination.possible_owners:
         if _CONTAINER_FORWARDER in program.names and program.option("-host-port") == str(destination.port):
             port = program.option("-container-port")

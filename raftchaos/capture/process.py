@@ -167,7 +167,7 @@ class SupervisedProcess:
 
 
 class _Supervision:
-    """One supervisor process and the channel to it."""
+    """A supervisor process and the channel to it."""
 
     def __init__(self, command: Sequence[str], options: ProcessOptions, routing: Routing | None) -> None:
         self._program = command[0]

@@ -145,8 +145,10 @@ class Router:
         if not destination.has_listener:
             # A destination that does not accept is left to the kernel, so that the caller gets the real error.
             reachability = await self._prober.check(address)
-            if reachability is not Reachability.ACCEPTS:
-                return Route(reason=UntouchedReason.NO_ANSWER if reachability is Reachability.SILENT else None)
+            if reachability is Reachability.SILENT:
+                return Route(reason=UntouchedReason.NO_ANSWER)
+            if reachability is Reachability.FAILS:
+                return Route(is_reusable=destination.is_local, is_for_closed_port=True)
         try:
             if proxy is None:
                 assert isinstance(decision, policy.Dependency)
@@ -169,11 +171,15 @@ class Router:
             destination = policy.Destination(host, port, is_local=is_local_host(host))
         if not destination.is_local and not self._named_as(address) and self._find_configured_proxy(address) is None:
             await self._resolver.refresh()
-        destination = replace(destination, named_as=self._named_as(address))
+        exact_hosts = (pattern for pattern in self._hosts if pattern.port is not None or destination.path)
+        is_named_exactly = any(self._resolver.matches(pattern, address) for pattern in exact_hosts)
+        destination = replace(destination, named_as=self._named_as(address), is_named_exactly=is_named_exactly)
         listener = self._listeners.find(address) if destination.is_local else None
         if listener is None:
             return replace(destination, has_listener=False)
         ownership = await self._find_ownership(address, listener)
+        if not destination.path and self._listeners.find(address) is None:  # It has closed during the search.
+            return replace(destination, has_listener=False)
         running = [process for process in self._processes if process.supervisor_pid is not None]
         return replace(
             destination,

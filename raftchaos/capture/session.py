@@ -24,7 +24,7 @@ class Capture:
     Args:
         client: A client of the peer on this machine.
         hosts: Further destinations that get faults, each as `HOST`, `HOST:PORT` or `unix:PATH`.
-        on_event: A function that is told of each new dependency and each new untouched destination.
+        on_event: A function to call with each new dependency and each new untouched destination.
 
     Raises:
         UsageError: One of the hosts is invalid.

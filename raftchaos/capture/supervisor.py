@@ -116,11 +116,11 @@ class Supervisor:
         if interceptor is not None and not interceptor.notifications.is_full:
             poller.register(interceptor.notifications.fd, select.POLLIN)
         events = dict(poller.poll(self._timeout_ms()))
-        if interceptor is not None and events.get(interceptor.notifications.fd, 0) & select.POLLIN:
-            interceptor.handle_notification()
         if self._channel.fileno() in events:
             self._read_channel()
         if interceptor is not None:
+            if events.get(interceptor.notifications.fd, 0) & select.POLLIN:
+                interceptor.handle_notification()
             interceptor.expire_queries()
         if self._wakeup_fd in events:
             received_signals = os.read(self._wakeup_fd, _READ_BYTES)
@@ -196,7 +196,7 @@ class Supervisor:
         else:
             self._send(Started(self._command.pid))
         self._is_finished = self._command is None
-        # Whoever reads the command's output must see its end when the command closes it.
+        # A reader of the command's output must see its end when the command closes it.
         for fd in request.inherited_fds:
             os.close(fd)
         with open(os.devnull, "r+b") as null:

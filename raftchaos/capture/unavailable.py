@@ -7,7 +7,7 @@ from typing import Final
 
 
 class UnavailableReason(StrEnum):
-    """Why capture is unavailable."""
+    """A reason why capture is unavailable."""
 
     UNSUPPORTED_PLATFORM = "unsupportedPlatform"
     OLD_KERNEL = "oldKernel"

@@ -7,7 +7,7 @@ from typing import Final
 
 
 class UntouchedReason(StrEnum):
-    """Why the connections to a destination get no faults."""
+    """A reason why the connections to a destination get no faults."""
 
     REMOTE = "remote"
     TUNNEL = "tunnel"
