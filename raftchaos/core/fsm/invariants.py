@@ -18,6 +18,7 @@ from raftchaos import limits
 from raftchaos.core.fsm.progress import slot_of
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
+from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.state.nodes import NodeStatus
 from raftchaos.model.state.runs import ANY_NODE, Run, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode, TaskStatus
@@ -32,6 +33,7 @@ def check(state: ClusterState) -> list[str]:
         *check_integrity(state),
         *_check_live_runs(state),
         *_check_blast_radius(state),
+        *_check_scans(state),
         *_check_tasks(state),
         *_check_halts(state),
         *_check_sizes(state),
@@ -130,6 +132,15 @@ def _check_blast_radius(state: ClusterState) -> Iterator[str]:
             first_run_id = run_by_injection.setdefault((run.node, target, fault), str(run.id))
             if first_run_id != str(run.id):
                 yield f"both {first_run_id} and {run.id} inject {fault} into {target} of {run.node}"
+
+
+def _check_scans(state: ClusterState) -> Iterator[str]:
+    """Check that no scan shares a target with another run."""
+    runs = sorted(runs_in_blast_radius(state), key=lambda run: run.id)
+    scan_runs = [run for run in runs if SCAN in fault_keys(state, run)]
+    for scan_run, run in product(scan_runs, runs):
+        if run.id != scan_run.id and run.node == scan_run.node and not set(run.targets).isdisjoint(scan_run.targets):
+            yield f"the scan {scan_run.id} shares a target with {run.id}"
 
 
 def _check_tasks(state: ClusterState) -> Iterator[str]:
