@@ -700,6 +700,7 @@ MUTANTS = (
         "model.scan.verdict:ScanTally.verdict",
         "passed_checks",
         SCAN_TASKS,
+        "True",
     ),
     Mutant(
         "only its submitter drives a scan",
