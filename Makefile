@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test test-system applications applications-ci verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test test-system applications applications-scan applications-ci verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -19,6 +19,7 @@ help:
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
 	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (under half an hour)"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
+	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
 	@echo "make test-pods    test faults in the pods of a real Kubernetes cluster (seven minutes; needs an otherwise idle machine)"
@@ -67,6 +68,10 @@ verdicts: $(READY)
 # docs/applications.md describes this suite. The first run installs the applications into build/applications/cache.
 applications: $(READY)
 	$(BIN)/python -m tests.applications $(if $(JOBS),--jobs $(JOBS)) $(if $(BUSY),--busy $(BUSY)) $(WORDS)
+
+# The same applications, each started and scanned by `raftchaos scan`.
+applications-scan: $(READY)
+	$(BIN)/python -m tests.applications.scan $(WORDS)
 
 # Two applications that install quickly, with experiments that have all three verdicts. It takes under three minutes.
 applications-ci: $(READY)

@@ -28,7 +28,7 @@ class Deployment:
     """The folder that `Application.install` returned."""
     port: int
     proxy_ports: Mapping[str, int]
-    """For each dependency, the port of its proxy. The application must connect to these ports."""
+    """For each dependency, the port to which the application must connect: that of its proxy, unless it is captured."""
 
     @property
     def base_url(self) -> str:

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 
@@ -37,6 +38,14 @@ class SuiteError(Exception):
 
 class Interrupted(Exception):
     """The user has stopped the suite."""
+
+
+class ServerCommand(NamedTuple):
+    """How a server was started."""
+
+    command: Command
+    environment: Mapping[str, str]
+    """The variables that were added to the suite's own."""
 
 
 def free_port() -> int:
@@ -77,10 +86,17 @@ class ProcessGroup(contextlib.ExitStack):
         super().__init__()
         self.folder = folder
         self._servers: dict[str, subprocess.Popen[bytes]] = {}
+        self._commands: dict[str, ServerCommand] = {}
 
     def start(self, name: str, command: Command, environment: Mapping[str, str] | None = None) -> None:
         """Start a server, whose output goes to `NAME.log`."""
         self._servers[name] = self.enter_context(self._spawn(command, environment, f"{name}.log", f"{name}.log"))
+        self._commands[name] = ServerCommand(command, environment or {})
+
+    def stop(self, name: str) -> ServerCommand:
+        """Stop a server, and return how to start it again."""
+        _stop(self._servers.pop(name))
+        return self._commands.pop(name)
 
     def run(
         self,

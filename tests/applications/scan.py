@@ -1,0 +1,103 @@
+"""Scan the real applications, each started by `raftchaos scan` and configured with the true addresses of its servers.
+
+The findings have no independent truth, so a person must confirm them. The exit code is 0 if every scan ended with a
+verdict, and 2 otherwise.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+import yaml
+
+from tests.applications import dependencies
+from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
+from tests.applications.catalog import APPLICATIONS
+from tests.applications.client import Client, UnexpectedResponse
+from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, free_port, interrupted, is_listening
+
+_RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
+_PASSED_OR_FAILED = (0, 1)
+_SCAN_TIMEOUT_SECONDS = 900.0
+
+
+def scan(application: Application, processes: ProcessGroup, report_file: Path) -> str:
+    """Prepare an application's data, scan its pages, and return the output of the scan."""
+    server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
+    deployment = Deployment(processes, application.install(), free_port(), server_ports)
+    deployment.add_secret("password", PASSWORD)
+    application.start(deployment)
+    processes.wait_until(lambda: is_listening(deployment.port), f"{application.name} listens")
+    application.prepare(Client(deployment.port))
+    server = processes.stop(application.name)
+
+    peer_address = f"127.0.0.1:{free_port()}"
+    peer_settings = {
+        "name": application.name,
+        "listen": peer_address,
+        "raft-listen": f"127.0.0.1:{free_port()}",
+        "data-dir": str(processes.folder / "peer"),
+        "secrets": str(processes.folder / SECRETS_FOLDER),
+    }
+    document = application_document(application, deployment.base_url)
+    document["spec"]["requests"] = [
+        request for request in document["spec"]["requests"] if request["name"] in application.pages
+    ]
+    if ledger := application.ledger:
+        record = {"name": "record", "path": ledger.write_path, "method": ledger.method, "body": ledger.body}
+        document["spec"]["requests"].append(json.loads(json.dumps(record).replace("{record}", "${unique}")))
+    (processes.folder / "peer.yaml").write_text(yaml.safe_dump(peer_settings))
+    (processes.folder / "application.yaml").write_text(json.dumps(document, indent=2))
+
+    # The home folder is private, so that the user's own logins and settings have no effect.
+    folder_variables = ("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR")
+    environment = dict.fromkeys(folder_variables, str(processes.folder))
+    processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], environment)
+    processes.run([_RAFTCHAOS, "status", "--wait", "--peer", peer_address], environment)
+    options = ["--application", "application.yaml", "--peer", peer_address, "--report", report_file]
+    return processes.run(
+        [_RAFTCHAOS, "scan", *options, "--", *server.command],
+        environment | dict(server.environment),
+        timeout=_SCAN_TIMEOUT_SECONDS,
+        exit_codes=_PASSED_OR_FAILED,
+    )
+
+
+def main() -> int:
+    """Scan the selected applications one after another, and return the exit code."""
+    names = [application.name for application in APPLICATIONS]
+    parser = argparse.ArgumentParser(prog="python -m tests.applications.scan", description=__doc__)
+    parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
+    parser.add_argument("--output", type=Path, default=Path("build/applications"), help="folder for the reports")
+    arguments = parser.parse_args()
+    if unknown_names := set(arguments.names) - set(names):
+        parser.error(f"there is no application {', '.join(sorted(unknown_names))}")
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: interrupted.set())
+    arguments.output.mkdir(parents=True, exist_ok=True)
+    exit_code = 0
+    for application in APPLICATIONS:
+        if application.name not in (arguments.names or names):
+            continue
+        report_file = arguments.output.resolve() / f"{application.name}-scan.json"
+        with tempfile.TemporaryDirectory(prefix=f"raftchaos-{application.name}-") as folder_name:
+            folder = Path(folder_name)
+            folder.chmod(0o711)  # PostgreSQL may run as another user.
+            try:
+                with ProcessGroup(folder) as processes:
+                    print(f"==== {application.name}\n{scan(application, processes, report_file)}", flush=True)
+            except Interrupted:
+                return 2
+            except (SuiteError, UnexpectedResponse, OSError) as error:
+                print(f"{application.name} could not be scanned: {error}", file=sys.stderr, flush=True)
+                exit_code = 2
+    return exit_code
+
+
+if __name__ == "__main__":
+    sys.exit(main())
