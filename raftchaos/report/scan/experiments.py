@@ -181,7 +181,7 @@ def _recovery_spec(finding: Finding, probes: list[Json], seconds: int) -> Json:
 def _assertion_spec(probe: Json, faults: list[Json], condition: Json) -> Json:
     """Return a spec whose probe may fail during the faults, and is judged by an assertion instead."""
     return {
-        "steadyState": [probe | {"during": ["before"]}],
+        "steadyState": [probe | {"during": ["before", "after"]}],
         "steps": _steps(faults, _STEP_SECONDS),
         "assertions": [{"probe": probe["name"], **condition}],
     }
