@@ -25,6 +25,7 @@ from raftchaos.core.stats.active_intervals import (
     pulse_timing_ms,
 )
 from raftchaos.model.faults.base import Pulse
+from raftchaos.model.state.resolved import AssertionKind, ProbePhase
 from raftchaos.model.state.runs import Run
 from raftchaos.model.state.statuses import CoordinationMode
 from raftchaos.model.state.tasks import Task
@@ -41,6 +42,9 @@ _MIN_SEPARATE_PULSE_MS: Final = 2_000
 # Windows that do not belong to a single step use these step indexes.
 _ALL_STEPS: Final = -1
 _PARALLEL_STEPS: Final = -2
+
+_COUNTING_ASSERTIONS: Final = (AssertionKind.HOLDS, AssertionKind.ATTEMPTS, AssertionKind.WRITES)
+"""The assertions that need the number of a probe's requests during the faults."""
 
 
 class FaultWindow(NamedTuple):
@@ -153,11 +157,16 @@ def window_since_one_shot(task: Task, runs: Sequence[Run]) -> FaultWindow:
 
 
 def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]:
-    """Return one window that covers all overlapping steps, or no window if the steps do not overlap.
+    """Return one window that covers all steps, or no window if the counts of the single steps can be added up instead.
 
-    In this window, each request is counted once, however many steps were active.
+    In this window, each request is counted once, however many steps were active. It is needed if steps overlap, and if
+    an assertion counts requests although no probe must pass during the faults, because no step is then evaluated.
     """
-    if not (task.orchestration.steps_in_parallel and any(step.runs_full_duration for step in task.orchestration.steps)):
+    experiment = task.orchestration
+    steps_overlap = experiment.steps_in_parallel and any(step.runs_full_duration for step in experiment.steps)
+    evaluates_steps = any(ProbePhase.CHAOS in probe.during for probe in experiment.steady_state)
+    counts_requests = any(assertion.kind in _COUNTING_ASSERTIONS for assertion in experiment.assertions)
+    if not steps_overlap and (evaluates_steps or not counts_requests):
         return []
     intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)
     return [FaultWindow(0, _PARALLEL_STEPS, "", (), has_ended=False, is_one_shot=False, intervals=intervals)]

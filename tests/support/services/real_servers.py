@@ -113,6 +113,9 @@ def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] =
             os.chown(copy, rules.stat().st_uid, rules.stat().st_gid)
         options.append(f"--ssl={'on' if tls else 'off'}")
         with running_server(folder, port, *switch_user, str(bin_directories[-1] / "postgres"), *data_option, *options):
+            # The server listens before it accepts logins.
+            is_ready = [str(bin_directories[-1] / "pg_isready"), "--quiet", "--host=127.0.0.1", f"--port={port}"]
+            wait_until(lambda: subprocess.run(is_ready, check=False).returncode == 0, 60, "PostgreSQL is ready")
             yield port
     finally:
         shutil.rmtree(folder)

@@ -230,6 +230,8 @@ def test_the_calls_that_a_fault_affected_are_compared_with_the_requests_of_a_pro
     driver = StateMachineDriver()
     for node in driver.nodes.values():
         node.touched = touched // len(driver.nodes)
-    submit_with_assertion(driver, AssertionKind.ATTEMPTS, 1.5, "pager", PAGER)
-    reason = reasons.AttemptsPerRequest("pager", touched, pytest.approx(60, abs=2), 1.5)
+    shop = probe("shop", during=(ProbePhase.BEFORE, ProbePhase.AFTER))
+    assertions = (ResolvedAssertion(AssertionKind.ATTEMPTS, 1.5, "shop"),)
+    driver.accept("t", orchestration("parallel", step("one", 30), steady_state=(shop,), assertions=assertions))
+    reason = reasons.AttemptsPerRequest("shop", touched, pytest.approx(60, abs=2), 1.5)
     assert outcome(driver.finish("t")) == (verdict, verdict == "passed", reason)
