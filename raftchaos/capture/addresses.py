@@ -49,7 +49,7 @@ def decode_sockaddr(sockaddr: bytes) -> tuple[int, str] | None:
     if family == socket.AF_UNIX:
         name = sockaddr[_FAMILY.size :]
         is_abstract = name.startswith(b"\0")
-        path = b"@" + name.strip(b"\0") if is_abstract else name.partition(b"\0")[0]
+        path = name.replace(b"\0", b"@") if is_abstract else name.partition(b"\0")[0]
         return family, UNIX_PREFIX + path.decode(errors="replace")
     layout = _SOCKADDR_IN6 if family == socket.AF_INET6 else _SOCKADDR_IN
     if family not in (socket.AF_INET, socket.AF_INET6) or len(sockaddr) < layout.size:
@@ -72,7 +72,8 @@ def encode_sockaddr(family: int, address: str) -> bytes:
     """Return the `struct sockaddr` for a socket of this family. Raise OSError if the address is of another family."""
     target = socket_address(family, address)
     if isinstance(target, str):
-        return _FAMILY.pack(family) + target.encode() + b"\0"
+        terminator = b"" if target.startswith("\0") else b"\0"
+        return _FAMILY.pack(family) + target.encode() + terminator
     host, port = target
     layout = _SOCKADDR_IN6 if family == socket.AF_INET6 else _SOCKADDR_IN
     return _FAMILY.pack(family) + layout.pack(port, socket.inet_pton(family, host))[_FAMILY.size :]

@@ -184,6 +184,9 @@ class Interceptor:
         if os.stat(caller).st_uid != os.geteuid():
             return UntouchedReason.OTHER_USER
         path = attempt.destination.removeprefix(UNIX_PREFIX)
+        if path.startswith("@"):
+            # Without its NUL characters, the name would be that of another socket.
+            return None if path.count("@") == 1 and path.isprintable() else UntouchedReason.NOT_REDIRECTABLE
         return None if os.path.samefile(path, f"{caller}/root{path}") else UntouchedReason.OTHER_NAMESPACE
 
     def _follow(self, attempt: _Attempt, route: Route) -> None:

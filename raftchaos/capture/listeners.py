@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import socket
 import struct
 from collections.abc import Iterator
@@ -26,13 +27,16 @@ _RESPONSE: Final = struct.Struct("=4xH10x 64xII")
 _MAX_RESPONSE_BYTES: Final = 4096
 _LOOKUP_TIMEOUT_SECONDS: Final = 1.0
 """The kernel answers before the request returns, so this never expires on Linux itself."""
+_UNIX_LISTENER_LINE: Final = re.compile(r"\S+ \S+ \S+ 00010000 \S+ \S+ +(?P<inode>\d+) (?P<name>.+)")
+"""A line of /proc/net/unix whose flags are `__SO_ACCEPTCON`."""
+_UNKNOWN_UID: Final = -1
 
 
 class Listener(NamedTuple):
     """A listening socket."""
 
     inode: int
-    """The inode of a TCP socket, or that of a Unix socket's file."""
+    """The inode of the socket's file if it has one, and otherwise that of the socket."""
     uid: int
     created_ns: int = 0
     """The change time of a Unix socket's file. File systems reuse inodes, so the inode alone does not identify it."""
@@ -105,14 +109,24 @@ def _read_tcp_table(family: socket.AddressFamily) -> Iterator[tuple[str, int, Li
             yield host, int(hex_port, 16), Listener(int(inode), int(uid))
 
 
+def list_unix_listeners() -> Iterator[tuple[str, int]]:
+    """Yield the name and inode of each listening Unix socket. An abstract name has `@` in place of each NUL."""
+    with open("/proc/net/unix", errors="replace") as table:
+        for match in filter(None, map(_UNIX_LISTENER_LINE.match, table)):
+            yield match["name"], int(match["inode"])
+
+
 def _find_unix_listener(path: str) -> Listener | None:
+    if path.startswith("\0"):
+        inodes = (inode for name, inode in list_unix_listeners() if name == f"@{path[1:]}")
+        return next((Listener(inode, _UNKNOWN_UID) for inode in inodes), None)
     # A datagram socket cannot connect to a stream socket, but the error tells a live one from an abandoned file.
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
         try:
             if probe.connect_ex(path) != errno.EPROTOTYPE:
                 return None
             status = os.stat(path)
-        except (OSError, ValueError):  # The path is too long, abstract, or has just been removed.
+        except (OSError, ValueError):  # The path is too long, or has just been removed.
             return None
     return Listener(status.st_ino, status.st_uid, status.st_ctime_ns)
 

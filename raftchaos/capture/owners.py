@@ -10,11 +10,10 @@ from typing import Final
 import psutil
 
 from raftchaos.address import unix_socket_name
-from raftchaos.capture.listeners import Listener
+from raftchaos.capture.listeners import Listener, list_unix_listeners
 from raftchaos.capture.policy import Program
 
 _SOCKET_LINK_PREFIX: Final = "socket:["
-_UNIX_PATH_COLUMN: Final = 7  # In /proc/net/unix.
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +32,7 @@ class Ownership:
 def find_ownership(address: str, listener: Listener) -> Ownership:
     """Search all processes for the one that holds a listening socket. This takes some milliseconds."""
     path = unix_socket_name(address)
-    wanted_inodes = {listener.inode} if path is None else _unix_socket_inodes(path)
+    wanted_inodes = _unix_socket_inodes(path) if path and os.path.isabs(path) else {listener.inode}
     possible_owners = []
     # Newest first: a server that got its socket from systemd is younger than systemd, which holds the socket too.
     for pid in sorted(psutil.pids(), reverse=True):
@@ -68,14 +67,9 @@ def _socket_inodes(pid: int) -> frozenset[int]:
 
 def _unix_socket_inodes(path: str) -> set[int]:
     """Return the sockets that are bound to a path. The kernel lists each with the name that its server has used."""
-    inodes = set()
-    file_name = os.path.basename(path)
-    with open("/proc/net/unix", errors="replace") as table:
-        for line in table:
-            fields = line.rstrip("\n").split(maxsplit=_UNIX_PATH_COLUMN)
-            if len(fields) <= _UNIX_PATH_COLUMN or os.path.basename(fields[-1]) != file_name:
-                continue
-            *_, inode, bound_path = fields
-            if not os.path.isabs(bound_path) or os.path.realpath(bound_path) == path:
-                inodes.add(int(inode))
-    return inodes
+    return {
+        inode
+        for name, inode in list_unix_listeners()
+        if os.path.basename(name) == os.path.basename(path)
+        and (not os.path.isabs(name) or os.path.realpath(name) == path)
+    }

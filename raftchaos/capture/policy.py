@@ -246,5 +246,5 @@ def _choose_name(destination: Destination, service: str) -> str:
     if service:
         return service.lower().replace(" ", "-")
     if destination.path:
-        return PurePosixPath(destination.path).stem
+        return PurePosixPath(destination.path.lstrip("\0")).stem or "socket"
     return format_address("localhost" if is_loopback(destination.host) else destination.host, destination.port)

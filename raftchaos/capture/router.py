@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
+from weakref import WeakValueDictionary
 
 from raftchaos.address import format_address, is_ip_address, parse_address, parse_service, unix_socket_name
 from raftchaos.capture import policy
@@ -89,7 +90,8 @@ class Router:
         self._ownerships: dict[Listener, asyncio.Future[Ownership]] = {}
         self._decisions: dict[str, policy.Dependency] = {}
         """What the policy said about each temporary proxy's server, by the name of the proxy."""
-        self._creation_lock = asyncio.Lock()
+        self._creation_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """A lock for each preferred name, because only destinations with the same name can share a proxy."""
         self._peer_address = ""
         self._peer_retry_at = -math.inf
 
@@ -149,6 +151,8 @@ class Router:
                 return Route(reason=UntouchedReason.NO_ANSWER)
             if reachability is Reachability.FAILS:
                 return Route(is_reusable=destination.is_local, is_for_closed_port=True)
+            if destination.is_local and self._listeners.find(address) is not None:
+                return await self.route(address)  # A server has just started, and its owner has not been examined.
         try:
             if proxy is None:
                 assert isinstance(decision, policy.Dependency)
@@ -214,7 +218,7 @@ class Router:
         upstream = address if destination.is_local else format_address(destination.named_as, destination.port)
         if (proxy := self._proxies.get(upstream)) is not None:
             return proxy
-        async with self._waiting_for_peer(), self._creation_lock:
+        async with self._waiting_for_peer(), self._creation_locks.setdefault(decision.name, asyncio.Lock()):
             proxy = self._proxies.get(upstream) or await self._find_proxy_of_same_server(address, destination)
             if proxy is not None:
                 return proxy

@@ -77,6 +77,10 @@ class Capture:
             self._cleanup.push_async_callback(self._router.close)
         await self._router.prepare()
         process = SupervisedProcess(command, options or ProcessOptions(), self._router)
-        self._processes.append(process)
-        await process.start()
+        self._processes.append(process)  # Its first connection can come before `start` returns.
+        try:
+            await process.start()
+        except BaseException:
+            self._processes.remove(process)
+            raise
         return process

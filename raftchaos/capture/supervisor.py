@@ -95,6 +95,7 @@ class Supervisor:
         os.set_blocking(wakeup_write_fd, False)
         signal.set_wakeup_fd(wakeup_write_fd, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, self._note_signal)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])
         _catch_signals(self._note_signal)
         channel.setblocking(False)
 
@@ -300,6 +301,7 @@ def succeed(backup: socket.socket) -> None:
 def main() -> None:
     """Run the supervisor or its successor, as the command line says."""
     mode, *fds = sys.argv[1:]
+    spawn.fill_standard_streams()
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(socket.socket(fileno=int(fd))) for fd in fds]
         if mode == "start":

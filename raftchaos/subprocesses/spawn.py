@@ -223,13 +223,19 @@ def new_event_loop() -> asyncio.AbstractEventLoop:
     return uvloop.new_event_loop()
 
 
-def reset_inherited_state() -> None:
-    """Undo harmful state inherited from the parent: closed standard streams, leaked descriptors and signal settings."""
-    # Fill closed standard streams with /dev/null. Otherwise the next file to be opened could become standard error, and
-    # child processes would write their logs into it.
+def fill_standard_streams() -> None:
+    """Open /dev/null in place of closed standard streams.
+
+    Otherwise the next file to be opened could become standard error, and child processes would write into it.
+    """
     while (null_fd := os.open(os.devnull, os.O_RDWR)) <= _STDERR_FD:
         continue
     os.close(null_fd)
+
+
+def reset_inherited_state() -> None:
+    """Undo harmful state inherited from the parent: closed standard streams, leaked descriptors and signal settings."""
+    fill_standard_streams()
     # Mark the other descriptors as non-inheritable, because uvloop passes all inheritable ones to child processes.
     for fd in map(int, os.listdir("/proc/self/fd")):
         with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.

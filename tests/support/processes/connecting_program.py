@@ -39,7 +39,7 @@ def connect(host: str, port: int = 0, is_blocking: bool = True) -> str:
             return "ETIMEDOUT"
         except OSError:
             return "ECONNRESET"
-        is_direct = remote[1] == port if port else remote.endswith(host)
+        is_direct = remote[1] == port if port else os.fsdecode(remote).endswith(host)
         return "direct" if is_direct else "proxied"
 
 

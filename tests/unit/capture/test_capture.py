@@ -19,7 +19,7 @@ from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import NotFound
 from raftchaos.model.scan.untouched import UntouchedReason
-from raftchaos.subprocesses.local_peer import PeerProcess, free_port, kill_marked
+from raftchaos.subprocesses.local_peer import PeerProcess, free_port
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
@@ -98,6 +98,14 @@ async def test_a_unix_socket_is_captured_under_any_path(
     ]
 
 
+async def test_an_abstract_socket_is_captured(chaos: Chaos, program: ProgramDriver, server: GreetingServer) -> None:
+    name = f"\0prices-{os.getpid()}"
+    async with captured(chaos.peer, program):
+        assert await program.call("connect", name) == "ECONNREFUSED"
+        await server.listen_at_path(Path(name))
+        assert await program.call("connect", name) == "proxied"
+
+
 async def test_the_program_itself_and_tunnels_are_untouched(chaos: Chaos, program: ProgramDriver) -> None:
     async with captured(chaos.peer, program) as (capture, _):
         own_port = await program.call("listen")
@@ -152,8 +160,8 @@ async def test_connections_go_direct_after_the_peer_has_died(
         await peer.wait_ready()
         async with captured(peer.listen, program) as (capture, _):
             assert await program.call("connect", "127.0.0.1", port) == "proxied"
-            kill_marked(peer.mark)
-            await peer.stop()
+            await peer.kill()
+            await peer.stop(grace=0)
             assert await program.call("connect", "127.0.0.1", port) == "direct"
             assert await program.call("connect", "127.0.0.1", await server.listen()) == "direct"
         assert {entry.reason for entry in capture.untouched} == {UntouchedReason.NO_PROXY}
