@@ -217,6 +217,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
     openapi: Path | str | None = options.openapi
     if options.openapi is not None and not is_url(options.openapi):
         openapi = Path(options.openapi)
+    accepted_fingerprints = {entry.fingerprint for entry in accepted}
     plan = ScanPlan(
         requests=tuple(parse_url_options(options.urls, headers)),
         application=application,
@@ -231,7 +232,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
             timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=options.max_duration
         ),
         start_timeout_seconds=options.start_timeout,
-        accepted=frozenset(entry.fingerprint for entry in accepted),
+        is_accepted=lambda fingerprint: options.update_accepted or fingerprint in accepted_fingerprints,
         is_dry_run=options.dry_run,
     )
     if not plan.has_requests and not plan.command:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
@@ -51,8 +51,8 @@ class ScanPlan:
     """The configured proxies that may get faults. If there are none, all may."""
     settings: ScanSettings = field(default_factory=ScanSettings)
     start_timeout_seconds: float | None = None
-    accepted: frozenset[str] = frozenset()
-    """The fingerprints of the findings that do not fail the scan's task."""
+    is_accepted: Callable[[str], bool] = lambda _: False
+    """Says whether the finding with a fingerprint is known, and must therefore not fail the scan's task."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
 

@@ -199,7 +199,8 @@ class Scan:
             not_reached=(*result.not_reached, *self._not_reached),
             untouched=self.untouched(),
         )
-        await session.finish(self.result, self._plan.accepted)
+        fingerprints = (finding.fingerprint for finding in result.findings)
+        await session.finish(self.result, set(filter(self._plan.is_accepted, fingerprints)))
         self.end_error = session.end_error
         if self.end_error is not None and self.result.is_complete:
             # The task ended during the last trial, whose faults may therefore have been missing.
