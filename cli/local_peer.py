@@ -66,17 +66,17 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
 
 @contextlib.contextmanager
 def provisional_peer(
-    peers: str, files: Sequence[Path], *, no_start_reason: str = "", preload: str = "raftchaos.client"
+    peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_scan: bool = False
 ) -> Iterator[str]:
     """Yield what `ensure_peer` returns. A peer that this starts keeps running only if the block ends without an error.
 
     Args:
-        preload: A slow module that the block needs. It is imported while the peer starts.
+        for_scan: Whether a scan follows rather than an experiment. This decides what is loaded while the peer starts.
     """
     with contextlib.ExitStack() as stack:
 
         def start_peer(settings: PeerSettings, config: Path | None) -> None:
-            stack.enter_context(_started_peer(settings, config, preload))
+            stack.enter_context(_started_peer(settings, config, for_scan))
 
         yield _find_or_start_peer(peers, files, no_start_reason, start_peer)
 
@@ -237,7 +237,7 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
 
 
 @contextlib.contextmanager
-def _started_peer(settings: PeerSettings, config: Path | None, preload: str) -> Iterator[None]:
+def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool) -> Iterator[None]:
     """Start the peer and wait until it is ready. If the block succeeds, keep the peer and print how to stop it.
 
     Raises:
@@ -245,7 +245,11 @@ def _started_peer(settings: PeerSettings, config: Path | None, preload: str) -> 
     """
     from raftchaos.subprocesses.local_peer import READY_TIMEOUT, STOP_TIMEOUT, responds_ok
 
-    arguments = ["-m", "raftchaos.cli.main", "peer", "--for-run", *(("--config", str(config)) if config else ())]
+    arguments = ["-m", "raftchaos.cli.main", "peer", "--provisional"]
+    if not for_scan:
+        arguments.append("--for-run")
+    if config is not None:
+        arguments += ["--config", str(config)]
     log_path = settings.data_dir / "peer.log"
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     with log_path.open("wb") as log:
@@ -263,7 +267,7 @@ def _started_peer(settings: PeerSettings, config: Path | None, preload: str) -> 
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
-        importlib.import_module(preload)
+        importlib.import_module("raftchaos.scan.workflow" if for_scan else "raftchaos.client")
 
         deadline = time.monotonic() + READY_TIMEOUT
         while not responds_ok(settings.listen, "/readyz"):

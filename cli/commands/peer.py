@@ -104,13 +104,9 @@ from raftchaos.config import (
     type=click.Path(path_type=Path),
     help="YAML file with these options, `proxies: [{name, listen, upstream}]` and `notifiers`; flags override it.",
 )
-@click.option(
-    "--for-run",
-    is_flag=True,
-    hidden=True,
-    help="Set by a command that submits a task right away. The peer stops if standard input ends without any data.",
-)
-def command(config: Path | None, for_run: bool, **flags: object) -> int:
+@click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
+@click.option("--provisional", is_flag=True, hidden=True, help="Stop if standard input ends without any data.")
+def command(config: Path | None, for_run: bool, provisional: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
@@ -131,7 +127,7 @@ def command(config: Path | None, for_run: bool, **flags: object) -> int:
 
     from raftchaos.peer import run_peer
 
-    if for_run:
+    if provisional:
         threading.Thread(target=_stop_unless_kept, name="provisional", daemon=True).start()
     # With `eager`, the peer starts its child processes right away instead of on demand.
     return run_peer(settings, eager=for_run)

@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import signal
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,7 +16,7 @@ import click
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.views.output import escape, print_note, show
-from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
@@ -100,7 +101,7 @@ class _Options:
     "--start-timeout",
     type=_positive_duration,
     metavar="TIME",
-    help="How long the service may take to start; default 60s, or 5s without a command.",
+    help="How long the service may take to start; default 60s, or 3s without a command.",
 )
 @click.option(
     "--max-duration",
@@ -162,18 +163,15 @@ def command(**values: Any) -> int:
         check_report(file)
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
-    project_files = [plan.application.file if plan.application else DEFAULT_APPLICATION]
-    with provisional_peer(options.peers, project_files, preload="raftchaos.scan.workflow") as peers:
+    project_files = [] if plan.application is None else [plan.application.file]
+    with provisional_peer(options.peers, project_files, for_scan=True) as peers:
         from raftchaos.scan.workflow import Scan
 
         scan = Scan(plan)
         try:
             result = _run(scan, peers)
-        except (RaftchaosError, KeyboardInterrupt, SystemExit) as error:
-            if scan.result is not None:
-                _show_result(scan, scan.result, options, accepted)
-            if not isinstance(error, RaftchaosError):
-                print_note("interrupted; the scan's faults are reverted")
+        except (KeyboardInterrupt, SystemExit):
+            _show_partial_result(scan, options, accepted)
             raise
     if result is None:
         _show_dry_run(scan, options.output)
@@ -311,6 +309,17 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Se
             for file in write_experiments(options.experiments_folder, result, scan.sources):
                 print_note(f"wrote {file}")
     return report
+
+
+def _show_partial_result(scan: Scan, options: _Options, accepted: Sequence[AcceptedFinding]) -> None:
+    """Print the findings of an interrupted scan. Many users press Ctrl-C twice, which must not cut this short."""
+    previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
+    try:
+        print_note("interrupted; the scan's faults are reverted")
+        if scan.result is not None:
+            _show_result(scan, scan.result, options, accepted)
+    finally:
+        signal.signal(signal.SIGINT, previous_handler)
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:

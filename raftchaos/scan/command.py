@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shlex
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
@@ -29,6 +28,13 @@ _STOP_GRACE_SECONDS: Final = 1.0
 """The time between SIGTERM and SIGKILL at the end. A service may otherwise wait long for requests that hang."""
 
 
+def _public_name(command: Sequence[str]) -> str:
+    """Return the program and the arguments that name files, such as tests. Any other argument may be a secret."""
+    program, *arguments = command
+    paths = [argument for argument in arguments if os.path.exists(argument.partition("::")[0])]
+    return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
+
+
 class ScannedCommand:
     """The command of a scan, with its output in a log file. At most one instance of it runs at a time.
 
@@ -40,7 +46,7 @@ class ScannedCommand:
         from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
 
         self.arguments = plan.command
-        self.name = shlex.join(plan.command)[:MAX_NAME_LENGTH]
+        self.name = _public_name(plan.command)
         self.capture: Capture = Capture(client, hosts=plan.hosts)
         self.is_captured = True
         """Whether connections are captured. It is known once the command has been started."""

@@ -19,13 +19,18 @@ from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.schema.error_text import format_expectation
 from raftchaos.model.spec.application import ApplicationSpec
 from raftchaos.model.state.probe_failures import (
+    AddressForbidden,
     CaptureFailed,
+    CertificatesUnreadable,
+    InvalidHttpResponse,
     LoginFailed,
     ProbeFailure,
     RedirectChanged,
     ResponseFailure,
     ResponseTimeout,
+    SecretUnavailable,
     SequenceFailed,
+    TlsHandshakeFailed,
     UnexpectedStatus,
 )
 from raftchaos.probes.access import DirectAccess
@@ -83,6 +88,8 @@ class HttpScanRequest:
         self.writes = declared.writes
         self.declared = declared
         self.session = session
+        self.is_misconfigured = False
+        """Whether the latest sending failed for a reason that waiting cannot remove, such as a missing secret."""
         self._checker = ResponseChecker()
 
     async def prepare(self) -> None:
@@ -102,6 +109,7 @@ class HttpScanRequest:
         The very first response is often not typical. For example, a PUT creates its resource only once.
         """
         if self.session.failure is not None:
+            self.is_misconfigured = _is_permanent(self.session.failure)
             return _failure_outcome(self.session.failure, status=None)
         iteration = self.session.http.begin(self.declared.steps)
         check = ExpectationCheck(self._checker, len(self.declared.steps), self.declared.expect)
@@ -114,6 +122,7 @@ class HttpScanRequest:
         except ProbeUnavailableError as error:
             failure = error.failure
         self.session.may_have_expired = failure is not None
+        self.is_misconfigured = failure is not None and _is_permanent(failure)
         if failure is None:
             return Outcome(OutcomeKind.GOOD, status=iteration.status)
         return _failure_outcome(failure, iteration.status or None)
@@ -123,9 +132,20 @@ class HttpScanRequest:
         return await ServiceClient(_ACCESS).send(self.session.http.plan, request)
 
 
+def _cause_of(failure: ProbeFailure) -> ProbeFailure:
+    return failure.cause if isinstance(failure, SequenceFailed | LoginFailed) else failure
+
+
+def _is_permanent(failure: ProbeFailure) -> bool:
+    cause = _cause_of(failure)
+    if isinstance(cause, TlsHandshakeFailed):
+        return cause.verify_error is not None
+    return isinstance(cause, SecretUnavailable | CertificatesUnreadable | AddressForbidden | InvalidHttpResponse)
+
+
 def _failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
     """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
-    cause = failure.cause if isinstance(failure, SequenceFailed | LoginFailed) else failure
+    cause = _cause_of(failure)
     detail = describe_failure(failure)
     if isinstance(cause, UnexpectedStatus):
         return Outcome(OutcomeKind.BAD_STATUS, status=cause.actual, detail=detail)

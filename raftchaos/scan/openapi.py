@@ -215,7 +215,7 @@ class _RequestBuilder:
         path_values: dict[str, str] = {}
         query: list[str] = []
         headers: dict[str, str] = {}
-        form: dict[str, Any] = {}
+        form: dict[str, str] = {}
         body = None
         for (location, name), parameter in self._parameters().items():
             if location == "path":
@@ -237,11 +237,10 @@ class _RequestBuilder:
         path = _TEMPLATE_VARIABLE.sub(lambda variable: path_values[variable[1]], self._operation.path)
         if query:
             path += "?" + "&".join(query)
-        step = SequenceRequest(
-            path=path, method=self._operation.method, headers=dict(user_headers), form=form or None, body=body
-        )
-        if step.validate() is not None:
-            raise _CannotBuildError
+        if form:
+            headers["Content-Type"] = FORM_MEDIA_TYPE
+            body = "&".join(f"{_encode(name)}={_encode(value)}" for name, value in form.items())
+        step = SequenceRequest(path=path, method=self._operation.method, headers=dict(user_headers), body=body)
         return with_default_headers(step, headers)
 
     def _parameters(self) -> dict[tuple[str, str], Json]:
@@ -274,7 +273,7 @@ class _RequestBuilder:
             pairs = list(value.items())
         return [f"{_encode(key)}={_encode(_as_text(element))}" for key, element in pairs]
 
-    def _request_body(self, headers: dict[str, str]) -> tuple[str | None, dict[str, Any]]:
+    def _request_body(self, headers: dict[str, str]) -> tuple[str | None, dict[str, str]]:
         """Return the JSON text or the form fields of an OpenAPI 3 body, and add its media type to `headers`."""
         request_body = self._resolve(self._operation.definition["requestBody"])
         content = _as_mapping(request_body.get("content"))

@@ -15,7 +15,7 @@ from raftchaos.scan.sources import DeclaredRequest
 
 START_TIMEOUT_SECONDS: Final = 60.0
 """The default time for a command to start its service. It suffices for a JVM that also migrates its database."""
-RUNNING_SERVICE_TIMEOUT_SECONDS: Final = 5.0
+RUNNING_SERVICE_TIMEOUT_SECONDS: Final = 3.0
 """The default time for a service that the user has started. It is short, so that a mistyped URL is reported soon."""
 
 

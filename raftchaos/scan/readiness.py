@@ -32,7 +32,7 @@ _GATEWAY_STATUSES: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILAB
 _CHUNK_BYTES: Final = 64 * 1024
 
 
-def is_unanswered(outcome: Outcome) -> bool:
+def _is_unanswered(outcome: Outcome) -> bool:
     """Return whether an outcome is what a service gives that has not started yet."""
     return outcome.kind in (OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE) or outcome.status in _GATEWAY_STATUSES
 
@@ -41,7 +41,7 @@ async def is_running(origin: str) -> bool:
     """Return whether a service is running at an origin. A reverse proxy whose service is down does not count."""
     (request,) = create_http_requests([DeclaredRequest("GET /", origin, (SequenceRequest(path="/"),))], None, None)
     outcome = await request.warm_up(_RUNNING_CHECK_SECONDS)
-    return not is_unanswered(outcome)
+    return not _is_unanswered(outcome)
 
 
 async def wait_until_listening(origins: Iterable[str], deadline: float) -> str | None:
@@ -82,17 +82,19 @@ async def warm_up(requests: Sequence[HttpScanRequest], timeout: float, deadline:
                 await request.prepare()
             outcome = await request.warm_up(timeout)
             outcomes[request.name] = outcome
-            if not is_unanswered(outcome):
+            if not _is_unanswered(outcome):
                 deadline = min(deadline, time.monotonic() + _LATE_ROUTE_SECONDS)
-        pending = [request for request in pending if _may_be_starting(outcomes[request.name])]
+        pending = [request for request in pending if _may_be_starting(request, outcomes[request.name])]
         if not pending or time.monotonic() >= deadline:
             return outcomes
         await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
 
 
-def _may_be_starting(outcome: Outcome) -> bool:
+def _may_be_starting(request: HttpScanRequest, outcome: Outcome) -> bool:
+    if outcome.is_good or request.is_misconfigured:
+        return False
     is_server_error = (outcome.status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
-    return not outcome.is_good and (is_server_error or is_unanswered(outcome))
+    return is_server_error or _is_unanswered(outcome)
 
 
 async def fetch_document(url: str, headers: Mapping[str, str], max_bytes: int, deadline: float) -> bytes:

@@ -48,7 +48,8 @@ from raftchaos.scan.runner import Scanner
 from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names
 from raftchaos.scan.targets import Targets, TargetSession, select_proxies
 
-_WAITING_NOTICE_SECONDS: Final = 3.0
+_WAITING_NOTICE_SECONDS: Final = 5.0
+"""Most services are ready sooner, so that their users see no notice."""
 _DEADLINE_MARGIN_SECONDS: Final = 120.0
 """How long the task may outlast the scan's own limits. The trial in progress and a restart must be able to finish."""
 _MAX_LISTED: Final = 5
@@ -91,7 +92,7 @@ class Scan:
         """The result. After a cancellation it has the findings so far, or is None if no trial had been planned."""
         self.task_id = ""
         self.end_error: RaftchaosError | None = None
-        """Why the peer ended the task early, if it did."""
+        """The reason why the task has no result, such as a halt. `result` is available all the same."""
         self.sources: dict[str, RequestSource] = {}
         """The origin of each request by its name, for the experiments that reproduce findings."""
         self.log_file: Path | None = None
@@ -200,9 +201,13 @@ class Scan:
             untouched=self.untouched(),
         )
         fingerprints = (finding.fingerprint for finding in result.findings)
-        await session.finish(self.result, set(filter(self._plan.is_accepted, fingerprints)))
-        self.end_error = session.end_error
-        if self.end_error is not None and self.result.is_complete:
+        storage_error = None
+        try:
+            await session.finish(self.result, set(filter(self._plan.is_accepted, fingerprints)))
+        except RaftchaosError as error:
+            storage_error = error
+        self.end_error = session.end_error or storage_error
+        if session.end_error is not None and self.result.is_complete:
             # The task ended during the last trial, whose faults may therefore have been missing.
             self.result = replace(self.result, stopped_by=NotReachedReason.CANCELED)
         return self.result
@@ -271,16 +276,15 @@ class Scan:
         notice = StillWaitingForService(tuple(self._origins), plan.start_timeout)
         notice_timer = asyncio.get_running_loop().call_later(_WAITING_NOTICE_SECONDS, self._on_notice, notice)
         try:
-            silent_origin = await readiness.wait_until_listening(self._origins, deadline)
+            if (silent_origin := await readiness.wait_until_listening(self._origins, deadline)) is not None:
+                raise self._no_response_error(f"{silent_origin} accepted no connection", command)
+            declared = with_unique_names([*self._declared, *await self._openapi_requests(deadline)])
+            requests = create_http_requests(declared, self._application, plan.secret_dir)
+            sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
+            outcomes = await readiness.warm_up(sent_requests, plan.settings.timeout_seconds, deadline)
         finally:
             notice_timer.cancel()
-        if silent_origin is not None:
-            raise self._no_response_error(f"{silent_origin} accepted no connection", command)
-        declared = with_unique_names([*self._declared, *await self._openapi_requests(deadline)])
         self.sources = self._sources_of(declared)
-        requests = create_http_requests(declared, self._application, plan.secret_dir)
-        sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
-        outcomes = await readiness.warm_up(sent_requests, plan.settings.timeout_seconds, deadline)
         failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
         if len(failures) == len(requests):
             raise self._no_working_request_error(failures, command)

@@ -146,7 +146,7 @@ def test_a_command_that_does_not_start_the_application_is_a_test_command(project
     project.write_application()
     test = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"
     plan = project.scan(peer, "--dry-run", "--", sys.executable, "-c", test, code=0)
-    assert plan["requests"][0].startswith(sys.executable[:20])
+    assert plan["requests"] == [Path(sys.executable).name]
     assert len(plan["targets"]) == 1
 
 

@@ -78,6 +78,11 @@ async def test_a_wrong_password_is_tried_once(application: LoginApplication, tmp
     assert application.login_attempts == 1
 
 
+async def test_a_missing_secret_is_reported_without_waiting(application: LoginApplication, tmp_path: Path) -> None:
+    outcomes = await readiness.warm_up(requests_of(application, tmp_path / "empty"), TIMEOUT, math.inf)
+    assert not any(outcome.is_good for outcome in outcomes.values())
+
+
 async def test_concurrent_requests_have_their_own_connections_and_unique_values(
     application: LoginApplication, tmp_path: Path
 ) -> None:

@@ -94,7 +94,7 @@ def test_a_swagger_document_in_yaml_names_its_local_server() -> None:
         request.steps[0] for request in openapi.derive_requests(document, ORIGIN, {}, allow_writes=True).requests
     )
     assert (post.path, post.body) == ("/api/days", '{"date": "2030-05-01"}')
-    assert put.form == {"count": "3"}
+    assert (put.body, put.headers) == ("count=3", {"Content-Type": FORM_MEDIA_TYPE})
 
 
 def test_operations_that_write_or_cannot_be_repeated_are_listed_instead_of_sent() -> None:
