@@ -531,7 +531,7 @@ def _was_delayed(
 def _delay_of_every_call_ms(fault: ResolvedFault) -> float | None:
     """Return the least delay that a fault adds to every call, or None if some calls get no visible delay."""
     parameters = fault.parameters
-    is_selective = any(parameters.get(name) for name in ("match", "sample", "pulse", "quantiles", "jitterMs"))
+    is_selective = any(parameters.get(name) for name in ("match", "call", "sample", "pulse", "quantiles", "jitterMs"))
     if is_selective or parameters.get("probability", 1) < 1:
         return None
     if fault.type == "blackhole":

@@ -35,7 +35,7 @@ def nodes_of(runs: Sequence[Run]) -> set[str]:
 def fault_keys(state: ClusterState, run: Run) -> frozenset[str]:
     """Return a conflict key for each fault of a run, or an empty set if the run's task has ended.
 
-    Runs that share a key must not share a target. The key is the fault's type, followed by its matcher if it has one,
+    Runs that share a key must not share a target. The key is the fault's type, followed by its `match` and `call`,
     because a proxy applies each fault only to the matching traffic. If the step targets Kubernetes pods (`pod_rules`),
     the key is the type alone.
     """
@@ -54,8 +54,8 @@ def faults_conflict(keys: frozenset[str], other_keys: frozenset[str]) -> bool:
 
 
 def _key_with_matcher(fault: ResolvedFault) -> str:
-    match = fault.common.match
-    return f"{fault.type} {msgspec.json.encode(match, order='sorted').decode()}" if match else fault.type
+    selectors = filter(None, (fault.common.match, fault.common.call))
+    return " ".join([fault.type, *(msgspec.json.encode(selector, order="sorted").decode() for selector in selectors)])
 
 
 def pods_of(state: ClusterState, runs: Iterable[Run]) -> set[str]:

@@ -30,6 +30,8 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
 
     Its fields depend on the fault type, so users of this class can compare two matchers but not interpret them.
     """
+    call: dict[str, Any] | None
+    """The parameter `call`, which limits a proxy fault to single calls. An empty mapping selects every call."""
     pulse: Pulse | None
     every: Every | None
 
@@ -45,6 +47,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
             proxies=_decode_optional(proxy_names, tuple[str, ...]) or (),
             calls=_decode_optional(parameters.get("calls"), str),
             match=_decode_optional(parameters.get("match"), dict[str, Any]),
+            call=_decode_optional(parameters.get("call"), dict[str, Any]),
             pulse=_decode_optional(parameters.get("pulse"), Pulse),
             every=_decode_optional(parameters.get("every"), Every),
         )

@@ -48,6 +48,7 @@ STRONG_PARAMETERS: dict[str, dict[str, Any]] = {
 PARAMETERS = {
     name: STRONG_PARAMETERS[name] if name in STRONG_PARAMETERS else complete_parameters(name, {})
     for name in PROXY_FAULTS
+    if name != "half_open"  # It spares new connections, so it has its own test below.
 }
 HTTP_REQUEST = b"GET /?query=%7Ba%7D HTTP/1.1\r\nHost: a\r\n\r\n"
 UPGRADE = b"GET / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
@@ -210,3 +211,28 @@ def test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps(
         view = cluster.wait_task(task, 60)
         assert (view["status"], view["verdict"]) == ("completed", "observed"), (name, view)
     wait_until(lambda: not street.touched(), 20, "all proxies relay again")
+
+
+def test_a_half_open_connection_is_reset_when_the_main_process_is_killed(
+    cluster: Cluster, street: ProxiedServices
+) -> None:
+    cluster.start(1, street.proxies)
+    wait_until(lambda: not street.touched(), 20, "all proxies relay")
+    step = {"name": "silence", "scenario": "half_open", "durationSeconds": 120, "parameters": {"proxy": "latency"}}
+    with socket.create_connection(("127.0.0.1", street.ports["latency"]), MAX_NORMAL_SECONDS) as sock:
+
+        def is_silent() -> bool:
+            sock.sendall(HTTP_REQUEST)
+            try:
+                sock.recv(65536)
+            except TimeoutError:
+                return True
+            return False
+
+        wait_until(partial(cluster.submit, orchestration("parallel", [step])), 20, "the fault is accepted")
+        wait_until(is_silent, 30, "the connection is silent")
+        assert not street.touched()
+        cluster["node-1"].kill()
+        sock.settimeout(REVERT_BOUND_SECONDS * 3)
+        with pytest.raises(ConnectionResetError):
+            sock.recv(65536)

@@ -59,7 +59,7 @@ async def test_a_fault_is_reverted_within_a_second_and_disturbs_nothing_else(
     """Each fault is tried on a blocked, half-open or flooded stream, while another connection must keep working."""
     shaping = ["latency", "bandwidth", "slicer", "slow_close", "blackhole", "corrupt", "limit_data"]
     other = await world.connect("web")
-    for kind in (*shaping, "connection_refused", "connection_limit", "limit_time", "http_error"):
+    for kind in (*shaping, "connection_refused", "connection_limit", "limit_time", "http_error", "half_open"):
         run = await inject(world, kind)
         try:
             busy = await state(world)

@@ -1,0 +1,311 @@
+"""Tests that the calls of real clients to real servers are traced, and that each traced name selects its call."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import Callable, Coroutine, Iterator
+from pathlib import Path
+from typing import Any, TypeVar
+
+import asyncpg
+import confluent_kafka
+import grpc
+import psycopg
+import pymysql
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from raftchaos.clock import SystemClock
+from raftchaos.core.ports.proxy_spec import ProxySpec
+from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
+from raftchaos.proxy.calls.recorder import CallRecorder
+from raftchaos.proxy.engine.toxic import TrafficFault
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.subprocesses.spawn import new_event_loop
+from raftchaos.testing.chaos import Chaos
+from tests.support.proxy.engine_driver import fault
+from tests.support.proxy.process_driver import listener, spare_ports
+from tests.support.services import real_servers
+from tests.support.services.grpc_service import GrpcCartService
+from tests.support.services.kafka_cluster import KAFKA_CLIENT_OPTIONS, MockKafkaCluster, brokers
+from tests.support.tls.server_certificates import write_certificate
+from tests.support.waiting import finish_closing_after
+
+__all__ = ["brokers"]  # a fixture
+
+T = TypeVar("T")
+TIMEOUT_SECONDS = 20
+INSERT = "insert into orders values (%s)"
+
+
+class RecordingProxy:
+    """A real proxy that records its calls. It runs in a thread, so that tests can use blocking clients."""
+
+    def __init__(self, upstream_port: int) -> None:
+        self._loop = new_event_loop()
+        self._thread = threading.Thread(target=self._loop.run_forever)
+        self._thread.start()
+        self._recorder = CallRecorder("p", b"key")
+        sock = listener()
+        self.port = sock.getsockname()[1]
+        self._data_plane = self._call(lambda: DataPlane(SystemClock()))
+        self._run(
+            self._data_plane.add_proxy(ProxySpec("p", f"127.0.0.1:{self.port}", f"127.0.0.1:{upstream_port}"), sock)
+        )
+
+    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(TIMEOUT_SECONDS)
+
+    def _call(self, function: Callable[[], T]) -> T:
+        async def call() -> T:
+            return function()
+
+        return self._run(call())
+
+    def record(self, *faults: TrafficFault) -> None:
+        """Record calls from now on, with exactly these faults."""
+        self._call(lambda: self._data_plane.proxies["p"].set_faults([self._recorder, *faults]))
+
+    def take(self) -> RecordedCalls:
+        return self._call(self._recorder.take)
+
+    def calls(self) -> list[Call]:
+        return sorted(self.take().calls, key=lambda call: call.id)
+
+    def close(self) -> None:
+        self._run(finish_closing_after(self._data_plane.stop()))
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._thread.join(TIMEOUT_SECONDS)
+        self._loop.close()
+
+
+@pytest.fixture(scope="module")
+def postgres_port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    certificate = [Path(file) for file in write_certificate(tmp_path_factory.mktemp("tls"))]
+    with real_servers.postgres(tls=certificate) as port:
+        yield port
+
+
+def connect(port: int, sslmode: str = "disable", **options: Any) -> psycopg.Connection[Any]:
+    return psycopg.connect(f"host=127.0.0.1 port={port} user=shop dbname=postgres sslmode={sslmode}", **options)
+
+
+@pytest.fixture
+def orders(postgres_port: int) -> Iterator[Callable[[], list[int]]]:
+    """A function that returns the committed rows of an empty table `orders`, read without a proxy."""
+    with connect(postgres_port, autocommit=True) as connection:
+        connection.execute("drop table if exists orders; create table orders (id int primary key)")
+        yield lambda: [row[0] for row in connection.execute("select id from orders order by id")]
+
+
+@pytest.fixture
+def database(postgres_port: int, orders: object) -> Iterator[RecordingProxy]:
+    with contextlib.closing(RecordingProxy(postgres_port)) as proxy:
+        yield proxy
+
+
+def test_the_trace_of_psycopg(database: RecordingProxy) -> None:
+    """The connection and its prepared statement are older than the recording."""
+    with connect(database.port, prepare_threshold=0, application_name="shop") as connection:
+        connection.execute(INSERT, [1])
+        connection.commit()
+        database.record()
+        with connection.cursor() as cursor:
+            cursor.executemany(INSERT, [[2], [3]])  # A pipeline.
+            with cursor.copy("copy orders from stdin") as copy:
+                copy.write_row([4])
+            cursor.execute("select *, repeat(id::text, 500000) from orders")
+        connection.commit()
+        with pytest.raises(psycopg.errors.UniqueViolation):
+            connection.execute(INSERT, [2])
+        recorded = database.take()
+    assert [(call.name, call.outcome, call.in_transaction, call.rows_changed) for call in recorded.calls] == [
+        ("BEGIN", CallOutcome.ANSWERED, False, None),
+        ("INSERT orders", CallOutcome.ANSWERED, True, 1),
+        ("INSERT orders", CallOutcome.ANSWERED, True, 1),
+        ("COPY orders", CallOutcome.ANSWERED, True, None),
+        ("SELECT orders", CallOutcome.ANSWERED, True, None),
+        ("COMMIT", CallOutcome.ANSWERED, True, None),
+        ("BEGIN", CallOutcome.ANSWERED, False, None),
+        ("INSERT orders", CallOutcome.ERROR, True, None),
+    ]
+    assert recorded.calls[1].digest == recorded.calls[-1].digest != recorded.calls[2].digest
+    assert recorded.client is not None
+    assert (recorded.client.protocol, recorded.client.library) == (CallProtocol.POSTGRESQL, "shop")
+
+
+@pytest.mark.parametrize("in_pipeline", [False, True], ids=["simple", "pipeline"])
+@pytest.mark.parametrize(
+    ("kind", "committed"), [("lose_reply", [1, 2]), ("reset_peer", [1]), ("postgresql_error", [1])]
+)
+def test_the_second_commit_fails(
+    database: RecordingProxy, orders: Callable[[], list[int]], kind: str, committed: list[int], in_pipeline: bool
+) -> None:
+    """In a pipeline, psycopg sends COMMIT with the extended protocol."""
+
+    def place_order(number: int) -> None:
+        with connection.pipeline() if in_pipeline else contextlib.nullcontext():
+            connection.execute(INSERT, [number])
+            connection.commit()
+
+    with contextlib.closing(connect(database.port)) as connection:
+        database.record(fault(kind, call={"name": "COMMIT", "after": "INSERT orders", "number": 2, "count": 1}))
+        place_order(1)
+        with pytest.raises(psycopg.Error):
+            place_order(2)
+        assert orders() == committed
+        if kind == "postgresql_error":  # Like a real failed COMMIT, it has ended the transaction.
+            place_order(3)
+            assert orders() == [1, 3]
+
+
+async def test_a_read_of_asyncpg_is_refused(database: RecordingProxy) -> None:
+    database.record(
+        fault("postgresql_error", error="query_canceled", call={"name": "SELECT orders", "number": 2, "count": 1})
+    )
+    connection = await asyncpg.connect(
+        host="127.0.0.1", port=database.port, user="shop", database="postgres", ssl=False
+    )
+    query = "select count(*) from orders where id > $1"
+    await connection.executemany("insert into orders values ($1)", [[1], [2]])
+    assert await connection.fetchval(query, 0) == 2
+    with pytest.raises(asyncpg.QueryCanceledError):
+        await connection.fetchval(query, 0)
+    assert await connection.fetchval(query, 0) == 2
+    await connection.close()
+    assert [(call.name, call.outcome) for call in database.calls()] == [
+        *(
+            (name, CallOutcome.ANSWERED)
+            for name in ("connect", "login", "INSERT orders", "INSERT orders", "SELECT orders")
+        ),
+        ("SELECT orders", CallOutcome.ERROR),
+        ("SELECT orders", CallOutcome.ANSWERED),
+    ]
+
+
+def test_a_reply_is_lost_within_tls(database: RecordingProxy, orders: Callable[[], list[int]]) -> None:
+    database.record()
+    with contextlib.closing(connect(database.port, "require", autocommit=True)) as connection:
+        assert [call.name for call in database.calls()][:2] == ["connect", "handshake"]
+        database.record(fault("lose_reply", call={"name": "exchange", "number": 2}))
+        connection.execute(INSERT, [1])
+        with pytest.raises(psycopg.OperationalError):
+            connection.execute(INSERT, [2])
+    assert orders() == [1, 2]
+    assert [(call.protocol, call.outcome) for call in database.calls()] == [
+        (CallProtocol.TLS, CallOutcome.ANSWERED),
+        (CallProtocol.TLS, CallOutcome.CONNECTION_LOST),
+    ]
+
+
+def test_the_trace_of_redis(tmp_path: Path) -> None:
+    with (
+        real_servers.redis(tmp_path) as port,
+        contextlib.closing(RecordingProxy(port)) as proxy,
+        redis.Redis(port=proxy.port, retry=Retry(NoBackoff(), 0)) as client,
+    ):
+        client.set("stock", 3)
+        proxy.record(fault("redis_error", error="busy", call={"name": ["GET", "EXEC"], "count": 2}))
+        with pytest.raises(redis.ResponseError, match="BUSY"):
+            client.get("stock")
+        with client.pipeline() as pipeline, pytest.raises(redis.exceptions.ExecAbortError):
+            pipeline.decr("stock").execute()
+        assert client.get("stock") == b"3"
+        recorded = proxy.take()
+    assert [(call.name, call.kind, call.outcome) for call in recorded.calls] == [
+        ("GET", CallKind.READ, CallOutcome.ERROR),
+        ("MULTI", CallKind.BEGIN, CallOutcome.ANSWERED),
+        ("DECRBY", CallKind.WRITE, CallOutcome.ANSWERED),
+        ("EXEC", CallKind.COMMIT, CallOutcome.ERROR),
+        ("GET", CallKind.READ, CallOutcome.ANSWERED),
+    ]
+    assert recorded.client is not None
+    assert recorded.client.library.startswith("redis-py")
+
+
+def test_the_new_faults_through_a_peer(raftchaos: Chaos, tmp_path: Path) -> None:
+    """A client that retries counts twice after a lost reply, and gets past a half-open connection."""
+    with (
+        real_servers.redis(tmp_path) as port,
+        raftchaos.proxy("cache", f"127.0.0.1:{port}") as proxy,
+        redis.Redis(port=proxy.port, retry=Retry(NoBackoff(), 2), socket_timeout=1) as client,
+    ):
+        client.ping()
+        with proxy.lose_reply(call={"name": "INCRBY", "count": 1}) as lost_reply:
+            assert client.incr("visits") == 2
+        assert lost_reply.touched == 1
+        with proxy.half_open() as half_open:
+            assert client.incr("visits") == 3
+        assert half_open.touched == 1
+        assert client.get("visits") == b"3"
+
+
+def test_mariadb(tmp_path: Path) -> None:
+    with real_servers.mariadb(tmp_path) as port, contextlib.closing(RecordingProxy(port)) as proxy:
+        proxy.record()
+        with pymysql.connect(host="127.0.0.1", port=port, user="root", autocommit=True) as direct:
+            direct.cursor().execute("create database shop")
+            direct.cursor().execute("create table shop.orders (id int primary key)")
+            connection = pymysql.connect(host="127.0.0.1", port=proxy.port, user="root", database="shop")
+            assert [call.name for call in proxy.calls()][:2] == ["connect", "login"]
+            proxy.record(
+                fault("mysql_error", error="interrupted", call={"name": ["SELECT orders", "COMMIT"], "count": 2}),
+                fault("lose_reply", call={"name": "COMMIT", "number": 2}),
+            )
+            cursor = connection.cursor()
+            with pytest.raises(pymysql.OperationalError, match="interrupted"):
+                cursor.execute("select * from orders")
+            for number, message in [(1, "interrupted"), (2, "Lost connection")]:
+                cursor.execute(INSERT, [number])
+                with pytest.raises(pymysql.OperationalError, match=message):
+                    connection.commit()
+            direct_cursor = direct.cursor()
+            direct_cursor.execute("select id from shop.orders")
+            assert direct_cursor.fetchall() == ((2,),)
+        recorded = proxy.take()
+    assert [(call.name, call.outcome, call.in_transaction, call.rows_changed) for call in recorded.calls] == [
+        ("SELECT orders", CallOutcome.ERROR, True, None),
+        ("INSERT orders", CallOutcome.ANSWERED, True, 1),
+        ("COMMIT", CallOutcome.ERROR, True, None),
+        ("INSERT orders", CallOutcome.ANSWERED, True, 1),
+        ("COMMIT", CallOutcome.CONNECTION_LOST, True, None),
+    ]
+    assert recorded.client is not None
+    assert recorded.client.library.startswith("pymysql")
+
+
+async def test_the_reply_to_a_grpc_call_is_lost() -> None:
+    server = grpc.aio.server()
+    shop = GrpcCartService()
+    server.add_generic_rpc_handlers((shop,))
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    with contextlib.closing(RecordingProxy(port)) as proxy:
+        async with grpc.aio.insecure_channel(f"127.0.0.1:{proxy.port}") as channel:
+            echo = channel.unary_unary("/shop.Cart/Echo")
+            await echo(b"before", timeout=TIMEOUT_SECONDS)
+            proxy.record(fault("lose_reply", call={"name": "shop.Cart/Echo", "number": 2}))
+            assert await echo(bytes(200_000), timeout=TIMEOUT_SECONDS) == bytes(200_000)
+            with pytest.raises(grpc.aio.AioRpcError):
+                await echo(b"lost", timeout=TIMEOUT_SECONDS)
+        outcomes = [call.outcome for call in proxy.calls() if call.protocol is CallProtocol.GRPC]
+    await server.stop(None)
+    assert outcomes == [CallOutcome.ANSWERED, CallOutcome.CONNECTION_LOST]
+    assert len(shop.calls) == 3
+
+
+def test_only_the_second_produce_request_is_refused(raftchaos: Chaos, brokers: MockKafkaCluster) -> None:
+    with raftchaos.proxy("kafka", brokers.addresses[0], cluster=spare_ports(4)[0]) as proxy:
+        producer = confluent_kafka.Producer({"bootstrap.servers": proxy.address, **KAFKA_CLIENT_OPTIONS})
+        failures: list[bool] = []
+        with proxy.kafka_error(error="message_too_large", call={"name": "Produce", "number": 2, "count": 1}):
+            for _ in range(3):
+                producer.produce(
+                    "orders", b"one", partition=0, on_delivery=lambda error, _: failures.append(bool(error))
+                )
+                producer.flush(TIMEOUT_SECONDS)
+    assert failures == [False, True, False]
