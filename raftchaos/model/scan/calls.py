@@ -112,7 +112,7 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ProxyClient(Record, frozen=True):
-    """What the calls through one proxy have revealed about the dependency and its client."""
+    """The protocol and the client library that the calls through one proxy have revealed."""
 
     proxy: Text
     protocol: CallProtocol

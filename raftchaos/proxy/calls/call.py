@@ -15,7 +15,7 @@ _CONTENT_HASH_BYTES: Final = 16
 
 
 class CallDescription(NamedTuple):
-    """What a protocol filter knows about a call when its request begins. `raftchaos.model.scan.calls` has details."""
+    """The properties of a call that are known when it begins. `raftchaos.model.scan.calls` explains the fields."""
 
     protocol: CallProtocol
     name: str

@@ -27,7 +27,7 @@ _CLOSE_MODES: Final = {"reset": CloseMode.RESET, "close": CloseMode.CLOSE, "sile
 _MAX_REPLY_SECONDS: Final = 1.0
 """The longest wait for the end of a reply after its first byte. A stream never ends, and a large reply stalls."""
 _TLS_REPLY_SECONDS: Final = 0.1
-"""The wait after the first data within TLS, which may be a session ticket that was sent before the work was done."""
+"""The wait after the first data within TLS, which may be a late part of the handshake and not the reply."""
 _MAX_RECENT_KEYS: Final = 1024
 """The number of idempotency keys that are remembered. A retry follows its first attempt closely."""
 

@@ -243,6 +243,8 @@ class RequestResponseFilter(ProtocolFilter, ABC):
             # If a fault's change is only half done, it cannot be finished without parsing, so the connection is reset.
             self.must_reset = self.has_pending_work
             self.pipeline.emit(direction, None, (unsent_data + data)[self._consumed_bytes :], now, out)
+            if not self.must_reset:  # The other direction may hold the start of a message, which must not be lost.
+                self.pipeline.emit(1 - direction, None, self.unsent_bytes(1 - direction), now, out)
 
     def unsent_bytes(self, direction: int) -> bytes:
         """Return the bytes that were received but not forwarded, because they cannot be parsed yet."""

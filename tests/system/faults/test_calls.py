@@ -235,9 +235,13 @@ def test_the_new_faults_through_a_peer(raftchaos: Chaos, tmp_path: Path) -> None
         redis.Redis(port=proxy.port, retry=Retry(NoBackoff(), 2), socket_timeout=1) as client,
     ):
         client.ping()
-        with proxy.lose_reply(call={"name": "INCRBY", "count": 1}) as lost_reply:
+        with (
+            proxy.lose_reply(call={"name": "INCRBY", "count": 1}) as lost_increment,
+            proxy.lose_reply(call={"name": "GET", "count": 1}) as lost_read,
+        ):
             assert client.incr("visits") == 2
-        assert lost_reply.touched == 1
+            assert client.get("visits") == b"2"
+        assert (lost_increment.touched, lost_read.touched) == (1, 1)
         with proxy.half_open() as half_open:
             assert client.incr("visits") == 3
         assert half_open.touched == 1

@@ -27,6 +27,7 @@ def test_common_parameters_of_an_unknown_fault_type_are_typed() -> None:
         proxies=("web", "db"),
         calls="api.example.com",
         match={"path": ["/cart"]},
+        call=None,
         pulse=Pulse(active_seconds=1, dormant_seconds=2),
         every=Every(seconds=3),
     )

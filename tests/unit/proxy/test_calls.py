@@ -225,7 +225,8 @@ def test_a_lost_reply_never_arrives(conversation: Conversation, ending: str, rec
 @every_protocol
 def test_a_blackhole_holds_a_call_until_the_revert(conversation: Conversation, recorder: CallRecorder) -> None:
     blackhole = trial_fault("blackhole", call={"count": 1})
-    held, other = conversation.connect(recorder, blackhole), conversation.connect(recorder, blackhole)
+    held = conversation.connect(recorder, blackhole)
+    other = conversation.connect(recorder, blackhole)
     conversation.call(held, 0)
     conversation.call(other, 0)
     held.advance(60)
@@ -283,6 +284,25 @@ def test_pipelined_calls_are_told_apart_in_any_chunking(
     assert driver.over is Reset
     assert driver.sent[DOWNSTREAM] == b"".join(conversation.replies[:2])
     assert outcomes(recorder) == [(CallOutcome.ANSWERED, ()), (CallOutcome.CONNECTION_LOST, ("lose_reply",))]
+
+
+@every_protocol
+def test_recording_does_not_change_damaged_traffic(conversation: Conversation, recorder: CallRecorder) -> None:
+    for seed in range(400):
+        rng = random.Random(seed)
+        driver = conversation.connect(recorder)
+        expected = [b"", b""]
+        for messages in zip(conversation.requests, conversation.replies, strict=True):
+            for direction, message in enumerate(messages):
+                data = bytes(rng.randrange(256) if rng.random() < 0.01 else byte for byte in message)
+                expected[direction] += data
+                split = rng.randrange(1, len(data))
+                driver.data(direction, data[:split])
+                driver.data(direction, data[split:])
+        driver.eof(UPSTREAM)
+        driver.eof(DOWNSTREAM)
+        assert driver.sent == expected, seed
+        assert all(call.outcome is not CallOutcome.PENDING for call in trace(recorder)), seed
 
 
 def test_each_statement_before_a_sync_is_a_call(recorder: CallRecorder) -> None:
@@ -386,7 +406,9 @@ def test_an_upload_gets_its_interim_response_before_the_reply_is_lost() -> None:
 
 def test_half_open_silences_only_connections_that_were_open() -> None:
     half_open = fault("half_open")
-    used, idle, new = REDIS.connect(half_open), REDIS.connect(half_open), EngineDriver([half_open])
+    used = REDIS.connect(half_open)
+    idle = REDIS.connect(half_open)
+    new = EngineDriver([half_open])
     REDIS.call(used, 0)
     REDIS.call(new, 0)
     used.advance(600)

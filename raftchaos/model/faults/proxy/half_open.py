@@ -9,7 +9,7 @@ from raftchaos.model.schema.violations import FieldConflict, Violation
 class HalfOpenParameters(ConnectionFaultParameters):
     """Silences the connections that are open when the fault begins, as after a failover or an expired NAT entry.
 
-    These connections carry no more data in either direction, and neither end is told. New connections work, so a client
+    These connections carry no more data in either direction, and neither end notices. New connections work, so a client
     recovers if it has a timeout and then reconnects. When the fault ends, the connections that have lost data are
     reset, and those that were idle all the time work again.
     """
