@@ -32,7 +32,7 @@ TEXT_WIDTH: Final = 80
 PROGRESS_LINE_INTERVAL_SECONDS: Final = 10
 """The time between two lines of progress if stderr is not a terminal."""
 _MIN_TEXT_WIDTH: Final = 30
-"""In a narrower terminal, the indentation would leave no room for the text."""
+"""In a narrower terminal, the indentation would leave too few columns for the text."""
 _MAX_LISTED_DESTINATIONS: Final = 8
 """More untouched destinations would push the findings off the screen. The report files list all of them."""
 _COLUMN_GAP: Final = "   "

@@ -256,19 +256,21 @@ class _ProbeTransitions:
 
     def evaluate_detects(self, assertion: ResolvedAssertion, period: FaultPeriod) -> AssertionFinding:
         """Evaluate whether the probe detected the faults, by failing soon enough after the first fault began."""
-        if _BAD in self._states_at(period.start_ms):
+        # A frequent probe can notice a fault before its node has reported the fault as active.
+        fault_free_ms = period.granted_ms or period.start_ms
+        if _BAD in self._states_at(fault_free_ms):
             return AssertionFinding(AlarmBeforeFaults(assertion.subject))
         first_alarm_ms = min(
             (
                 at_ms
                 for transitions in self._by_node.values()
                 for at_ms, state in transitions
-                if state == _BAD and at_ms > period.start_ms
+                if state == _BAD and at_ms > fault_free_ms
             ),
             default=None,
         )
         if first_alarm_ms is not None:
-            delay_seconds = (first_alarm_ms - period.start_ms) / 1000
+            delay_seconds = max(0, first_alarm_ms - period.start_ms) / 1000
             return AssertionFinding(
                 FaultDetected(assertion.subject, delay_seconds, assertion.threshold),
                 delay_seconds <= assertion.threshold,

@@ -343,7 +343,8 @@ class SteadyStateEvaluator(Evaluator):
         faults_started_ms = min((run.active_ms for run in runs if run.active_ms), default=task.started_ms)
         faults_ended_ms = max((run.ended_ms for run in runs), default=self._now_ms)
         intervals = active_intervals_of(task, runs) if task.orchestration.assertions else ()
-        fault_period = FaultPeriod(intervals or ((faults_started_ms, faults_ended_ms),))
+        granted_ms = min((run.granted_ms for run in runs if run.active_ms), default=0)
+        fault_period = FaultPeriod(intervals or ((faults_started_ms, faults_ended_ms),), granted_ms)
 
         if not task.recovering_since_ms:
             traffic = self._clients.get(task.id, self._clients[""])

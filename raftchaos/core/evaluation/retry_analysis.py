@@ -63,6 +63,8 @@ class FaultPeriod(NamedTuple):
 
     intervals: tuple[tuple[int, int], ...]
     """The start and end of each interval in milliseconds, in chronological order. There is at least one."""
+    granted_ms: int = 0
+    """The time at which the first run was granted, or 0 if unknown. A fault can act before it is reported active."""
 
     @property
     def start_ms(self) -> int:

@@ -17,7 +17,7 @@ from raftchaos.report.scan.findings import check_label
 
 
 class _Subject(NamedTuple):
-    """What a test case is about. An empty field means "all"."""
+    """The subject of a test case. An empty field means "all"."""
 
     check: CheckName | None
     request: str

@@ -28,8 +28,8 @@ def test_updating_the_accepted_findings_keeps_the_earlier_entries_and_their_reas
     file = tmp_path / "accepted.yaml"
     earlier = [AcceptedFinding("isolation:old", "Gone.", "no"), AcceptedFinding(TIMEOUT.fingerprint, reason="1e3")]
     write_accepted(file, replace(RESULT, findings=(TIMEOUT, DUPLICATE_WRITE)), earlier)
-    added, *kept = read_accepted(file)
-    assert kept == earlier
+    added, *earlier_entries = read_accepted(file)
+    assert earlier_entries == earlier
     assert added.fingerprint == DUPLICATE_WRITE.fingerprint
     assert "POST /charges" in added.description
 

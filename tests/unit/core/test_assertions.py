@@ -7,7 +7,7 @@ import pytest
 from raftchaos.core.evaluation.assertions import AssertionEvaluator
 from raftchaos.core.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.core.evaluation.retry_analysis import FaultPeriod
-from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, TaskSample
+from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.reasons import assertions as reasons
@@ -66,6 +66,18 @@ def test_the_time_to_detect_ends_with_the_first_bad_answer(after: int, verdict: 
     assert outcome(result) == (verdict, verdict == "passed", reason)
     assert result.explanation.category is (None if verdict == "passed" else ReasonCategory.ASSERTION)
     assert result.explanation.reasons[0] == (result.evaluation.fault_summary if verdict == "passed" else reason)
+
+
+@pytest.mark.parametrize(
+    ("alarm_ms", "reason"),
+    [(29_900, reasons.FaultDetected("pager", 0, 5)), (29_000, reasons.AlarmBeforeFaults("pager"))],
+)
+def test_an_alarm_counts_once_the_fault_is_granted(alarm_ms: int, reason: AnyReason) -> None:
+    assertions = (ResolvedAssertion(AssertionKind.DETECTS, 5.0, "pager"),)
+    evaluator = AssertionEvaluator(orchestration(steady_state=(PAGER,), assertions=assertions), 0)
+    evaluator.on_sample("n1", TaskSample("t", ProbeSource(0), ProbeSample(alarm_ms, ((1, 1),))))
+    (result,) = evaluator.evaluate(FaultPeriod(((30_000, 40_000),), granted_ms=29_800), ["n1"], [], {})
+    assert result.reason == reason
 
 
 def test_monitoring_that_is_down_detects_nothing_and_proves_nothing() -> None:

@@ -60,9 +60,9 @@ def test_every_reason_for_not_reaching_something_is_worded(reason: NotReachedRea
     ],
 )
 def test_only_new_findings_fail_a_scan(result: ScanResult, accepted: list[results.Finding], verdict: Verdict) -> None:
-    report = build_scan_report(result, accepted=[AcceptedFinding(known.fingerprint) for known in accepted])
+    report = build_scan_report(result, accepted=[AcceptedFinding(example.fingerprint) for example in accepted])
     assert report.verdict is verdict
-    absent = [known.fingerprint for known in accepted if known not in result.findings]
+    absent = [example.fingerprint for example in accepted if example not in result.findings]
     assert [entry.fingerprint for entry in report.absent_findings] == absent
     for form in ("html", "markdown", "junit"):
         assert report.summary in render_reports(report, form=form)
@@ -136,8 +136,8 @@ def test_text_from_the_service_is_escaped_in_every_format() -> None:
 def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixture[str]) -> None:
     with scan_display(lambda: {"redis": "127.0.0.1:6379"}, lambda: RESULT.untouched) as display:
         display.update(progress.LearningFinished(RESULT.dependencies, RESULT.requests))
-        shown = capsys.readouterr().err
+        target_text = capsys.readouterr().err
         display.update(progress.TrialStarted(CheckName.TIMEOUT, "GET /cart", "redis", "GET", 0, 9))
         display.update(progress.FindingConfirmed(TIMEOUT))
-    assert all(text in shown for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
+    assert all(text in target_text for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
     assert "redis" in capsys.readouterr().err
