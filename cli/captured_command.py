@@ -8,6 +8,7 @@ import resource
 import signal
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess
@@ -22,7 +23,7 @@ _SIGNAL_EXIT_BASE: Final = 128
 _UNREMARKABLE_REASONS: Final = (UntouchedReason.OWN_PROCESS, UntouchedReason.RAFTCHAOS)
 
 
-async def run_captured(client: Client, program: Sequence[str], hosts: Sequence[str]) -> int:
+async def run_captured(client: Client, program: Sequence[str], hosts: Sequence[str], ca_files: Sequence[Path]) -> int:
     """Run a program under capture, and return its exit code or the negated number of its fatal signal.
 
     Raises:
@@ -35,7 +36,7 @@ async def run_captured(client: Client, program: Sequence[str], hosts: Sequence[s
         if signal.getsignal(number) != signal.SIG_IGN:  # As under nohup.
             loop.add_signal_handler(number, signals.put_nowait, number)
     async with Capture(client, hosts=hosts, on_event=_print_event) as capture:
-        process = await capture.start(program, ProcessOptions(stdin=None, is_foreground=True))
+        process = await capture.start(program, ProcessOptions(stdin=None, is_foreground=True, ca_files=ca_files))
         forwarding = asyncio.create_task(_forward_signals(signals, process))
         try:
             return await process.wait()
@@ -71,7 +72,8 @@ def note(message: str) -> None:
 
 def _print_event(event: CaptureEvent) -> None:
     if isinstance(event, CapturedDependency):
-        note(f'connections to {event.address} go through the proxy "{event.proxy}"')
+        if event.is_temporary:  # The user already knows the names of the other proxies.
+            note(f'connections to {event.address} go through the proxy "{event.proxy}"')
     elif event.reason not in _UNREMARKABLE_REASONS:
         advice = f" (to include it: --host {event.address})" if event.reason in OVERRIDABLE_REASONS else ""
         note(f"no proxy for {event.address}: {describe_untouched(event.reason)}{advice}")

@@ -18,7 +18,7 @@ from raftchaos.errors import UsageError
 
 HEAD_END: Final = b"\r\n\r\n"
 MAX_HEAD_BYTES: Final = 16 * 1024
-"""The limit for a CONNECT request or its response. Kerberos tickets in a header take a few kilobytes."""
+"""The limit for a CONNECT request or its response. An authentication header can take a few kilobytes."""
 _HTTP_PORT: Final = 80
 
 

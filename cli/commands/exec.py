@@ -49,7 +49,8 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
 
     The program needs no changes. Each server on this machine gets a proxy when the program first connects to it, and
     the proxy's name is printed. Experiments can use that name for as long as the program runs. Connections to other
-    machines pass untouched, unless you name them with --host or have added a proxy for them.
+    machines pass untouched, unless you name them with --host or have added a proxy for them. The program
+    is made to trust the certificates with which the proxies read its HTTPS calls to those hosts.
 
     \b
     Examples:
@@ -63,13 +64,12 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
     peers = ensure_peer(peers, ())
     # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
     # fall back to a stored login, which may be for another cluster.
+    try:
+        code = call_peer(peers, lambda client: run_captured(client, program, hosts, ca_files), allow_fallback=False)
+        return exit_like(code)
+    except CaptureUnavailable as error:
+        note(f"{error.message}; only the proxies that you have added are used")
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
-    if not any(proxy.own_certificate for proxy in proxies):
-        try:
-            code = call_peer(peers, lambda client: run_captured(client, program, hosts), allow_fallback=False)
-            return exit_like(code)
-        except CaptureUnavailable as error:
-            note(f"{error.message}; only the proxies that you have added are used")
     return _exec_without_capture(program, [proxy for proxy in proxies if not proxy.temporary], ca_files)
 
 
@@ -92,8 +92,14 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
         exec_command(program, os.environ)
     overrides: dict[str, str] = {}  # Maps the host name of each upstream to the address of its proxy.
     for proxy in usable_proxies:
-        host = parse_service(proxy.upstream)[0].lower()
-        listen_host = parse_address(proxy.listen)[0]
+        upstream_host, port, _ = parse_service(proxy.upstream)
+        host = upstream_host.lower()
+        listen_host, listen_port = parse_address(proxy.listen)
+        if listen_port != port:
+            raise UsageError(
+                f"without capture, the proxy {proxy.name} must listen on the port {port} of its service",
+                hint=f"remove the proxy, and add it again at an address of its own, such as 127.1.0.1:{port}",
+            )
         if overrides.setdefault(host, listen_host) != listen_host:
             raise UsageError(
                 f"the proxies for {host} must share one address, but listen at {overrides[host]} and at {listen_host}",

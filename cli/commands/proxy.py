@@ -108,7 +108,7 @@ def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output:
       raftchaos proxy add payments 127.0.0.1:9101 127.0.0.1:9001
       raftchaos proxy add kafka 127.0.0.1:19092 broker-1:9092 --cluster 127.0.0.1:19093-19100
       raftchaos proxy add stripe 127.0.0.1:19443 https://api.stripe.com
-      raftchaos proxy add stripe 127.1.0.1:443 https://api.stripe.com --certificate auto
+      raftchaos proxy add stripe 127.0.0.1:0 https://api.stripe.com --certificate auto
       raftchaos proxy add shop 0.0.0.0:8443 127.0.0.1:8080 --certificate /etc/shop/tls.crt --key /etc/shop/tls.key
     """
     parse_address(listen, what="LISTEN", any_port=True)
@@ -155,7 +155,7 @@ def trust(hosts: tuple[str, ...], volume: Path, files: tuple[Path, ...]) -> None
     from raftchaos.files import read_bytes
     from raftchaos.identity import pod_certificates
     from raftchaos.identity.certificates import certificate_to_pem, load_certificates, subject_alt_names
-    from raftchaos.subprocesses.host_override import system_ca_bundles, write_trust_stores
+    from raftchaos.subprocesses.trust_stores import system_ca_bundles, write_trust_stores
 
     subject_alt_names(hosts)  # This raises an error if a host name is invalid.
     trusted_pem = Path(system_ca_bundles()[0]).read_bytes() + b"\n"

@@ -46,6 +46,7 @@ class _Options:
     openapi: str | None
     allow_writes: bool
     hosts: tuple[str, ...]
+    ca_files: tuple[Path, ...]
     proxies: tuple[str, ...]
     timeout: float
     start_timeout: float | None
@@ -85,6 +86,14 @@ class _Options:
     metavar="HOST[:PORT]",
     multiple=True,
     help="Also inject faults into the command's connections to this host or tunnel. Repeatable.",
+)
+@click.option(
+    "--ca-file",
+    "ca_files",
+    metavar="FILE",
+    multiple=True,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="A CA bundle that the command uses for an allowed HTTPS host, instead of the system's. Repeatable.",
 )
 @click.option(
     "--proxy", "proxies", metavar="NAME", multiple=True, help="Use only these of the configured proxies. Repeatable."
@@ -225,6 +234,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         secret_dir=None if application is None else project_secret_dir([application.file]),
         command=options.program,
         hosts=options.hosts,
+        ca_files=options.ca_files,
         proxies=options.proxies,
         settings=ScanSettings(
             timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=options.max_duration

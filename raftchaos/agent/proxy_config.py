@@ -122,12 +122,10 @@ def validate_proxy(config: ProxyConfig) -> None:
             f"cannot use the certificate {AUTO_CERTIFICATE} for {upstream}: "
             "it requires an https:// service address with a host name, and no key file"
         )
-    elif not is_loopback(listen_host) or listen_port != upstream_port:
+    elif not is_loopback(listen_host):
         raise UsageError(
-            f"found {listen}, expected a loopback address with the port {upstream_port}, "
-            f"such as 127.1.0.1:{upstream_port}",
-            hint=f"`raftchaos exec` resolves {upstream_host} to the proxy's address, "
-            "but programs still connect to the service's port",
+            f"found {listen}, expected a loopback address, such as 127.0.0.1:0",
+            hint="only programs that `raftchaos exec` starts on this machine trust the certificate",
         )
     if uses_https:
         check_upstream_tls_files(tls_settings.ca, tls_settings.client_certificate)

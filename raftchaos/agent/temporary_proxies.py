@@ -6,7 +6,7 @@ Until then, a new owner that asks for the same upstream adopts it, so that resta
 
 The *upstream* is the server to which a proxy forwards. A proxy for a TCP upstream listens on the IPv4 and IPv6 loopback
 addresses. A proxy for a Unix socket listens only in a directory that is private to the peer's OS user: the server sees
-that user's credentials, so nobody else may connect.
+that user's credentials, so no other user may connect.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class _TemporaryProxy:
 
 @dataclass(frozen=True, slots=True)
 class PeerResources:
-    """What temporary proxies share with the rest of the peer."""
+    """The resources that temporary proxies share with the rest of the peer."""
 
     data_dir: Path
     certificates: Path
@@ -217,12 +217,13 @@ class TemporaryProxyManager:
             if request.forward_proxy:
                 ForwardProxy.parse(request.forward_proxy)
             file, trusted = await asyncio.to_thread(ensure_host_certificates, self._peer.certificates, host)
-            return replace(spec, certificate=str(file), key=str(file), forward_proxy=request.forward_proxy), trusted
+            spec = replace(spec, forward_proxy=request.forward_proxy, extra_cas=request.ca_files)
+            return replace(spec, certificate=str(file), key=str(file)), trusted
         if request.database and await can_terminate_tls(request.database, host, port):
             file, _ = await asyncio.to_thread(
                 ensure_host_certificates, self._peer.certificates, _DATABASE_CERTIFICATE_HOST
             )
-            return replace(spec, certificate=str(file), key=str(file), tls="starttls"), ""
+            return replace(spec, certificate=str(file), key=str(file), tls="starttls", database=request.database), ""
         return spec, ""
 
     def _check_port(self, host: str, port: int) -> None:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.address import UNIX_PREFIX, is_host, parse_address
+from raftchaos.address import UNIX_PREFIX, is_host, parse_service
 from raftchaos.capture.addresses import canonical_host, family_of, split_address
 
 _RESOLVE_TIMEOUT_SECONDS: Final = 2.0
@@ -37,15 +37,17 @@ class HostPattern(NamedTuple):
 
     host: str
     port: int | None = None
+    is_https: bool = False
+    """Whether the user has said that the port serves HTTPS."""
 
     @classmethod
     def parse(cls, text: str) -> HostPattern:
-        """Parse `HOST`, `HOST:PORT` or `unix:PATH`. Raise UsageError for anything else."""
+        """Parse `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. Raise UsageError for anything else."""
         if text.startswith(UNIX_PREFIX):
             return cls(UNIX_PREFIX + os.path.realpath(text.removeprefix(UNIX_PREFIX)))
         if is_host(text):
             return cls(text.lower())
-        return cls(*parse_address(text.lower(), what="a host"))
+        return cls(*parse_service(text.lower(), what="a host"))
 
 
 class HostResolver:

@@ -21,6 +21,10 @@ class Start(Record, frozen=True, tag=True):
     inherited_fds: tuple[int, ...]
     is_captured: bool
     is_foreground: bool
+    certificates: str = ""
+    """The certificates (PEM) that the command is to trust in addition to its usual ones."""
+    ca_files: tuple[bytes, ...] = ()
+    """The CA bundles of the command that the user has named."""
 
 
 class Route(Record, frozen=True):
@@ -61,13 +65,16 @@ class Started(Record, frozen=True, tag=True):
     """The command is running."""
 
     pid: int
+    has_partial_trust: bool = False
+    """Whether only environment variables, and not the CA files themselves, make the command trust the certificates."""
 
 
 class StartFailed(Record, frozen=True, tag=True):
-    """The command was not started, either because capture is unavailable or because of an OS error."""
+    """The command was not started, because capture is unavailable, or because of an OS error or a `problem`."""
 
     unavailable: UnavailableReason | None = None
     error_number: int = 0
+    problem: str = ""
 
 
 class RouteQuery(Record, frozen=True, tag=True):

@@ -8,6 +8,7 @@ untouched.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Final
@@ -51,6 +52,10 @@ _SERVICES_BY_SOCKET_NAME: Final = {
     "mongodb": "MongoDB",
 }
 """Well-known services by the start of the file name of their Unix socket."""
+_VERIFIED_TLS_SETTINGS: Final = re.compile(
+    r"verify[-_](ca|full|identity)|sslrootcert|sslcert|ssl[-_]ca\b|channel_?binding|verifyServerCertificate|[?&]tls=true",
+    re.IGNORECASE,
+)
 _INTERPRETERS: Final = re.compile(r"(python|pypy|ruby|perl|node|java|beam)[.\w]*")
 _CONTAINER_FORWARDER: Final = "docker-proxy"
 _CONTAINER_ENGINE: Final = "dockerd"
@@ -248,3 +253,8 @@ def _choose_name(destination: Destination, service: str) -> str:
     if destination.path:
         return PurePosixPath(destination.path.lstrip("\0")).stem or "socket"
     return format_address("localhost" if is_loopback(destination.host) else destination.host, destination.port)
+
+
+def mentions_verified_tls(settings: Iterable[str]) -> bool:
+    """Return whether arguments or `NAME=VALUE` variables ask for a database's certificate to be verified."""
+    return any(_VERIFIED_TLS_SETTINGS.search(setting) for setting in settings)

@@ -67,6 +67,10 @@ class ProcessOptions:
 
     Any other command gets its own session, and is stopped if this process dies.
     """
+    ca_files: Sequence[Path] = ()
+    """The CA bundles that the command uses for HTTPS, besides those of the system and of well-known packages."""
+    certificates: str = ""
+    """The certificates (PEM) that the command is to trust in addition. `Capture` sets those of the proxies."""
 
 
 class Routing(Protocol):
@@ -188,6 +192,8 @@ class _Supervision:
             inherited_fds=inherited_fds,
             is_captured=routing is not None,
             is_foreground=options.is_foreground,
+            certificates=options.certificates,
+            ca_files=tuple(os.fsencode(file.absolute()) for file in options.ca_files),
         )
         self._unsent: list[ClientMessage] = [start]
         self._channel, remote_channel = socket.socketpair()
@@ -210,6 +216,13 @@ class _Supervision:
         match self._started.result() if self._started.done() else None:
             case None:
                 raise HostEnvironmentError(f"cannot start {self._program}: its supervisor did not respond")
+            case Started(has_partial_trust=True):
+                log.warning(
+                    "user namespaces are not allowed here, so only clients that follow SSL_CERT_FILE trust the proxies "
+                    "for HTTPS; for Python's requests, set REQUESTS_CA_BUNDLE to the system's CA bundle"
+                )
+            case StartFailed(problem=problem) if problem:
+                raise UsageError(f"cannot start {self._program}: {problem}")
             case StartFailed(unavailable=None, error_number=error_number):
                 raise UsageError(f"cannot start {self._program}: {os.strerror(error_number)}")
             case StartFailed(unavailable=reason) if reason is not None:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import math
+import os
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -13,14 +14,23 @@ from dataclasses import dataclass, replace
 from typing import Final
 from weakref import WeakValueDictionary
 
-from raftchaos.address import format_address, is_ip_address, parse_address, parse_service, unix_socket_name
+from raftchaos.address import (
+    HTTPS_PREFIX,
+    format_address,
+    is_ip_address,
+    parse_address,
+    parse_service,
+    unix_socket_name,
+)
 from raftchaos.capture import policy
 from raftchaos.capture.addresses import canonical_host, split_address
 from raftchaos.capture.hosts import HostPattern, HostResolver, Prober, Reachability
+from raftchaos.capture.https import HttpsPlan, https_upstream
 from raftchaos.capture.listeners import Listener, ListenerTable, is_local_host
 from raftchaos.capture.messages import Route
+from raftchaos.capture.name_relay import NameRelay
 from raftchaos.capture.owners import Ownership, find_ownership
-from raftchaos.capture.process import SupervisedProcess
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.client import Client
 from raftchaos.client.temporary_proxies import TemporaryProxies
@@ -56,6 +66,8 @@ class CapturedDependency:
     """The name that was asked for. The proxy has a number after it if the peer already had a proxy of that name."""
     listen: str
     """The address of the proxy."""
+    is_temporary: bool = True
+    """Whether the proxy was created for this capture, as opposed to one that the user has added."""
 
 
 CaptureEvent = CapturedDependency | UntouchedDestination
@@ -90,13 +102,16 @@ class Router:
         self._ownerships: dict[Listener, asyncio.Future[Ownership]] = {}
         self._decisions: dict[str, policy.Dependency] = {}
         """What the policy said about each temporary proxy's server, by the name of the proxy."""
+        self._https = HttpsPlan()
+        self._name_relay = NameRelay(self._route_by_name)
+        self._verifies_database_tls = False
         self._creation_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """A lock for each preferred name, because only destinations with the same name can share a proxy."""
         self._peer_address = ""
         self._peer_retry_at = -math.inf
 
-    async def prepare(self) -> None:
-        """Learn the peer's proxies, and resolve the names of hosts.
+    async def prepare(self, command: Sequence[str], options: ProcessOptions) -> str:
+        """Learn the peer's proxies, resolve the names of hosts, and return the certificates that a command must trust.
 
         Raises:
             CaptureUnavailable: The peer does not listen on this machine.
@@ -115,10 +130,18 @@ class Router:
             # A proxy that adds or removes TLS expects other clients than its upstream does.
             if not is_https and not proxy.certificate and _connectable_address(proxy.listen):
                 self._configured_proxies.setdefault(HostPattern(host.lower(), port), proxy)
-        await self._resolver.add([*self._hosts, *self._configured_proxies])
+        environment = os.environ if options.environment is None else options.environment
+        settings = [*command, *(f"{name}={value}" for name, value in environment.items())]
+        self._verifies_database_tls |= policy.mentions_verified_tls(settings)
+        self._https = HttpsPlan.create(self._hosts, configured, environment, options)
+        await self._resolver.add(
+            [*self._hosts, *self._configured_proxies, *self._https.hosts, *self._https.forward_proxies]
+        )
+        return await self._https.fetch_certificates(self._client)
 
     async def close(self) -> None:
         """End the work in the background."""
+        await self._name_relay.close()
         await self._prober.close()
         await self._resolver.close()
         self._listeners.close()
@@ -138,6 +161,8 @@ class Router:
             return Route(is_reusable=True)
         if address == self._peer_address:
             return Route(reason=UntouchedReason.RAFTCHAOS, is_reusable=True)
+        if (route := await self._route_https(address)) is not None:
+            return route
         destination = await self._examine(address)
         proxy = self._find_configured_proxy(address)
         decision = policy.decide(destination)
@@ -145,12 +170,8 @@ class Router:
             may_be_named_later = not destination.is_local and bool(self._hosts or self._configured_proxies)
             return Route(reason=decision, is_reusable=not may_be_named_later)
         if not destination.has_listener:
-            # A destination that does not accept is left to the kernel, so that the caller gets the real error.
-            reachability = await self._prober.check(address)
-            if reachability is Reachability.SILENT:
-                return Route(reason=UntouchedReason.NO_ANSWER)
-            if reachability is Reachability.FAILS:
-                return Route(is_reusable=destination.is_local, is_for_closed_port=True)
+            if (route := await self._route_unless_accepting(address)) is not None:
+                return route
             if destination.is_local and self._listeners.find(address) is not None:
                 return await self.route(address)  # A server has just started, and its owner has not been examined.
         try:
@@ -165,7 +186,72 @@ class Router:
             log.debug("there is no proxy for %s: %s", address, error)
             return _NO_PROXY
 
+    # ---- HTTPS
+
+    async def _route_https(self, address: str) -> Route | None:
+        """Return the route to a forward proxy or to a possible address of an HTTPS host, or None for any other."""
+        if unix_socket_name(address) is not None:
+            return None
+        host, port = split_address(address)
+        if HostPattern(host, port) in (*self._hosts, *self._configured_proxies):
+            return None  # The user has named the address itself, and so means all hosts behind it.
+        is_forward_proxy = self._forward_proxy_at(address) is not None
+        if is_forward_proxy:
+            if not self._https.hosts:
+                return Route(reason=UntouchedReason.TUNNEL, is_reusable=True)
+        # A large service may give each lookup other addresses, so any remote address may be one of a named host.
+        elif not any(
+            pattern.port == port and (self._resolver.matches(pattern, address) or not is_local_host(host))
+            for pattern in self._https.hosts
+        ):
+            return None
+        has_listener = is_local_host(host) and self._listeners.find(address) is not None
+        if not has_listener and (route := await self._route_unless_accepting(address)) is not None:
+            return route
+        listen, listen_ipv6 = self._name_relay.listen_for(address, is_forward_proxy=is_forward_proxy)
+        return Route(listen, listen_ipv6, is_reusable=has_listener)
+
+    def _forward_proxy_at(self, address: str) -> str | None:
+        """Return the URL of the forward proxy that listens at an address, if the command's environment names one."""
+        forward_proxies = self._https.forward_proxies.items()
+        return next((url for pattern, url in forward_proxies if self._resolver.matches(pattern, address)), None)
+
+    async def _route_by_name(self, address: str, host: str, port: int) -> str | None:
+        """Return the address of the proxy for a connection that has named its host, or None if it stays untouched."""
+        pattern = HostPattern(host, port)
+        forward_proxy = self._forward_proxy_at(address)
+        reason = UntouchedReason.REMOTE if forward_proxy is None else UntouchedReason.TUNNEL
+        if pattern in self._https.hosts:
+            reason = UntouchedReason.NO_PROXY
+            try:
+                proxy = self._https.hosts[pattern] or await self._https_proxy(host, port, forward_proxy or "")
+                if listen := (await self._route_through(proxy, is_reusable=False)).proxy:
+                    return listen
+            except RaftchaosError as error:
+                log.debug("there is no proxy for %s: %s", host, error)
+        self.record_untouched(format_address(host, port) if host else address, reason)
+        return None
+
+    async def _https_proxy(self, host: str, port: int, forward_proxy: str) -> ProxyView:
+        """Return the temporary proxy for an HTTPS host, and create it if necessary."""
+        upstream = https_upstream(host, port)
+        if (proxy := self._proxies.get(upstream)) is not None:
+            return proxy
+        async with self._waiting_for_peer():
+            name = upstream.removeprefix(HTTPS_PREFIX)
+            return await self._proxies.open(name, upstream, forward_proxy=forward_proxy, ca_files=self._https.ca_files)
+
     # ---- Facts about a destination
+
+    async def _route_unless_accepting(self, address: str) -> Route | None:
+        """Leave a destination that does not accept to the kernel, so that the caller gets the real error."""
+        reachability = await self._prober.check(address)
+        if reachability is Reachability.SILENT:
+            return Route(reason=UntouchedReason.NO_ANSWER)
+        if reachability is Reachability.FAILS:
+            is_local = unix_socket_name(address) is not None or is_local_host(split_address(address)[0])
+            return Route(is_reusable=is_local, is_for_closed_port=True)
+        return None
 
     async def _examine(self, address: str) -> policy.Destination:
         if (path := unix_socket_name(address)) is not None:
@@ -225,7 +311,7 @@ class Router:
             if (name := self._find_vacant_proxy(destination, decision)) is not None:
                 proxy = await self._proxies.redirect(name, upstream)
             else:
-                database = _DATABASE_PROTOCOLS.get(decision.service, "")
+                database = "" if self._verifies_database_tls else _DATABASE_PROTOCOLS.get(decision.service, "")
                 proxy = await self._proxies.open(decision.name, upstream, database=database)
             self._decisions[proxy.name] = decision
             self._record_dependency(proxy)
@@ -295,7 +381,9 @@ class Router:
     def _record_dependency(self, proxy: ProxyView) -> None:
         label = self._decisions[proxy.name].name if proxy.name in self._decisions else proxy.name
         is_new = proxy.name not in self.dependencies
-        self.dependencies[proxy.name] = CapturedDependency(proxy.name, proxy.upstream, label, proxy.listen)
+        self.dependencies[proxy.name] = CapturedDependency(
+            proxy.name, proxy.upstream, label, proxy.listen, proxy.temporary
+        )
         if is_new:
             self._on_event(self.dependencies[proxy.name])
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
 from typing import Self
 
 from raftchaos.capture.hosts import HostPattern
@@ -23,7 +24,7 @@ class Capture:
 
     Args:
         client: A client of the peer on this machine.
-        hosts: Further destinations that get faults, each as `HOST`, `HOST:PORT` or `unix:PATH`.
+        hosts: Further destinations that get faults, each as `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`.
         on_event: A function to call with each new dependency and each new untouched destination.
 
     Raises:
@@ -75,8 +76,9 @@ class Capture:
         if self._router is None:
             self._router = Router(self._client, self.proxies, self._hosts, self._processes, self._on_event)
             self._cleanup.push_async_callback(self._router.close)
-        await self._router.prepare()
-        process = SupervisedProcess(command, options or ProcessOptions(), self._router)
+        options = options or ProcessOptions()
+        certificates = await self._router.prepare(command, options)
+        process = SupervisedProcess(command, replace(options, certificates=certificates), self._router)
         self._processes.append(process)  # Its first connection can come before `start` returns.
         try:
             await process.start()

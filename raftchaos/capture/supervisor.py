@@ -23,8 +23,11 @@ import socket
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 from subprocess import SubprocessError
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from raftchaos.capture.interceptor import Interceptor
 from raftchaos.capture.messages import (
@@ -42,6 +45,7 @@ from raftchaos.capture.messages import (
 )
 from raftchaos.capture.notifications import Notifications, create_call_table, install_filter
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
+from raftchaos.errors import RaftchaosError
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.subprocesses import spawn
 
@@ -88,6 +92,8 @@ class Supervisor:
         self._is_foreground = False
         self._command: spawn.Process | None = None
         self._interceptor: Interceptor | None = None
+        self._trust_folder: Path | None = None
+        self._cleanup = contextlib.ExitStack()
         self._is_finished = False
         self._kill_at: float | None = None
         self._signal_times: dict[int, float] = {}
@@ -101,9 +107,10 @@ class Supervisor:
 
     def run(self) -> None:
         """Serve until the command and all of its descendants have exited."""
-        while not self._is_finished:
-            self._handle_events()
-            self._flush()
+        with self._cleanup:
+            while not self._is_finished:
+                self._handle_events()
+                self._flush()
         with contextlib.suppress(OSError):  # The client is gone.
             self._channel.settimeout(_FLUSH_TIMEOUT_SECONDS)
             self._channel.sendall(self._outbox)
@@ -189,13 +196,17 @@ class Supervisor:
         become_subreaper()
         self._signal_times.clear()  # The command cannot have got these signals.
         try:
+            if request.certificates:
+                request = self._extend_trust(request)
             self._command = self._start_captured(request) if request.is_captured else _start_command(request)
         except CaptureUnavailable as error:
             self._send(StartFailed(unavailable=error.reason))
+        except RaftchaosError as error:
+            self._send(StartFailed(problem=str(error)))
         except OSError as error:
             self._send(StartFailed(error_number=error.errno or errno.EINVAL))
         else:
-            self._send(Started(self._command.pid))
+            self._send(Started(self._command.pid, has_partial_trust=self._trust_folder is not None))
         self._is_finished = self._command is None
         # A reader of the command's output must see its end when the command closes it.
         for fd in request.inherited_fds:
@@ -203,6 +214,30 @@ class Supervisor:
         with open(os.devnull, "r+b") as null:
             for stream_fd in range(3):
                 os.dup2(null.fileno(), stream_fd)
+
+    def _extend_trust(self, request: Start) -> Start:
+        """Prepare the trust stores, and return the request with the environment that goes with them."""
+        # These are imported lazily, because they would delay the start of every command.
+        from tempfile import TemporaryDirectory
+
+        from raftchaos.subprocesses.trust_stores import TrustStores, can_mount_copies, mount_copies
+
+        directory = Path(os.fsdecode(request.directory))
+        stores = TrustStores.find(
+            [os.fsdecode(word) for word in request.command],
+            {os.fsdecode(name): os.fsdecode(value) for name, value in request.environment},
+            directory,
+            [Path(os.fsdecode(file)) for file in request.ca_files],
+        )
+        copies = stores.extended_copies(request.certificates)
+        if can_mount_copies(copies):
+            mount_copies(copies)
+            environment = stores.environment_for_mounts()
+        else:
+            self._trust_folder = Path(self._cleanup.enter_context(TemporaryDirectory(prefix="raftchaos-")))
+            environment = stores.write_copies(copies, self._trust_folder, directory)
+        encoded_environment = tuple((os.fsencode(name), os.fsencode(value)) for name, value in environment.items())
+        return replace(request, environment=encoded_environment)
 
     def _start_captured(self, request: Start) -> spawn.Process:
         parent_end, child_end = socket.socketpair()

@@ -56,7 +56,13 @@ class TemporaryProxies(ClientBase):
         return self._proxies_by_upstream.get(upstream)
 
     async def open(
-        self, name: str, upstream: str, *, database: DatabaseProtocol = "", forward_proxy: str = ""
+        self,
+        name: str,
+        upstream: str,
+        *,
+        database: DatabaseProtocol = "",
+        forward_proxy: str = "",
+        ca_files: tuple[str, ...] = (),
     ) -> ProxyView:
         """Return the proxy for an upstream, and create it unless it exists. `TemporaryProxyBody` has the details.
 
@@ -73,7 +79,7 @@ class TemporaryProxies(ClientBase):
         """
         if (proxy := self.get(upstream)) is None:
             self._has_requested_proxy = True
-            body = TemporaryProxyBody(self.owner, name, upstream, database, forward_proxy)
+            body = TemporaryProxyBody(self.owner, name, upstream, database, forward_proxy, ca_files)
             proxy = await self._post("/temporary-proxies", ProxyView, body, peer=self._peer)
             self._proxies_by_upstream[upstream] = proxy
         return proxy
@@ -95,13 +101,14 @@ class TemporaryProxies(ClientBase):
         while True:
             await asyncio.sleep(_RENEWAL_INTERVAL_SECONDS)
             expected_names = {proxy.name for proxy in self._proxies_by_upstream.values()}
-            if not expected_names:
+            if not self._has_requested_proxy:
                 continue
             try:
                 renewed = await self._post(f"/proxy-owners/{self.owner}/renew", OwnedProxies, peer=self._peer)
             except RaftchaosError as error:
-                # If the proxies still exist, `open` gets the same ones again.
-                log.warning("cannot renew the temporary proxies: %s", error)
+                # If the proxies still exist, later renewals keep them, and `open` gets the same ones again.
+                level = logging.WARNING if expected_names else logging.DEBUG
+                log.log(level, "cannot renew the temporary proxies: %s", error)
                 self._forget(expected_names)
             else:
                 self._forget(expected_names.difference(renewed.names))

@@ -19,5 +19,6 @@ TLS interception by the proxies that inject faults:
 
 - `tls_termination` terminates the client's TLS, and `tls_upstream` connects to the real service.
 - `mitm_ca` creates the certificates with which a proxy impersonates a service.
+- `database_tls` recognizes the database servers whose TLS a proxy can terminate without being asked to.
 - `pod_certificates` passes those certificates from a Kubernetes pod to the peer.
 """

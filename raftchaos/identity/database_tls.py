@@ -2,7 +2,7 @@
 
 Many PostgreSQL and MySQL clients use TLS whenever the server offers it, which hides their statements from a proxy. The
 handshake does not show whether a client merely prefers TLS, requires it, or verifies the certificate. Declining TLS
-would break the last two kinds, and terminating it only the last. A client can verify a certificate only if somebody has
+would break the last two kinds, and terminating it only the last. A client can verify a certificate only if a person has
 set that up, so TLS is terminated only for servers that still have the certificate that their installation generated.
 """
 
@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import struct
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
@@ -26,12 +25,16 @@ _PROBE_TIMEOUT_SECONDS: Final = 2.0
 _DEBIAN_CERTIFICATE: Final = Path("/etc/ssl/certs/ssl-cert-snakeoil.pem")
 """The certificate that the PostgreSQL packages of Debian and Ubuntu configure."""
 _POSTGRESQL_SSL_REQUEST: Final = bytes.fromhex("0000000804d2162f")
-_POSTGRESQL_STARTUP_BODY: Final = b"\0\3\0\0user\0postgres\0\0"
+_POSTGRESQL_STARTUP_MESSAGE: Final = bytes.fromhex("00000017 00030000") + b"user\0postgres\0\0"
+"""A StartupMessage: its length, the protocol version 3.0, and a user."""
 _POSTGRESQL_ACCEPTS_TLS: Final = b"S"
 _POSTGRESQL_AUTHENTICATION_REQUEST: Final = b"R"
 
-_MYSQL_GENERATED_SUBJECTS: Final = ("Auto_Generated_Server_Certificate", "CN=MariaDB Server")
-"""Parts of the subjects of the certificates that MySQL 5.7 and MariaDB 11.4, and later releases, generate."""
+_MYSQL_GENERATED_SUBJECT: Final = "Auto_Generated_Server_Certificate"
+"""A part of the subject of the certificate that MySQL generates.
+
+MariaDB 11.4 generates one too, but its clients verify that by default, with the help of their password.
+"""
 _MYSQL_HEADER_BYTES: Final = 4
 _MYSQL_FLAGS_OFFSET: Final = 13
 """The bytes between the server's version and its capability flags: a connection ID, a salt and a filler."""
@@ -64,8 +67,7 @@ async def _probe_postgresql(host: str, port: int) -> bool:
     # The server must also accept connections without TLS. The proxy cannot open a TLS connection of its own, because
     # SCRAM's channel binding would detect that the client's connection is another one.
     async with _connection(host, port) as (reader, writer):
-        length = struct.calcsize(">I") + len(_POSTGRESQL_STARTUP_BODY)
-        writer.write(struct.pack(">I", length) + _POSTGRESQL_STARTUP_BODY)
+        writer.write(_POSTGRESQL_STARTUP_MESSAGE)
         return await reader.readexactly(1) == _POSTGRESQL_AUTHENTICATION_REQUEST
 
 
@@ -79,7 +81,7 @@ async def _probe_mysql(host: str, port: int) -> bool:
             return False
         writer.write(_MYSQL_SSL_REQUEST)
         subject = (await _fetch_certificate(writer)).subject.rfc4514_string()
-    return any(part in subject for part in _MYSQL_GENERATED_SUBJECTS)
+    return _MYSQL_GENERATED_SUBJECT in subject
 
 
 @contextlib.asynccontextmanager

@@ -1,6 +1,6 @@
 """The certificates with which proxies impersonate external services in order to intercept TLS.
 
-Only programs that are started by `raftchaos exec` trust these certificates. Each host gets one valid certificate and
+Only programs that `raftchaos exec` or a scan starts trust these certificates. Each host gets one valid certificate and
 one defective certificate per *defect*, such as having expired. The `tls_handshake` fault presents the defective
 certificates to clients.
 """

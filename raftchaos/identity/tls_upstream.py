@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +14,8 @@ from raftchaos.files import read_regular_file
 from raftchaos.identity.tls_termination import load_chain
 
 _MAX_CA_FILE_BYTES: Final = 1024 * 1024
+
+log = logging.getLogger(__name__)
 
 
 def check_upstream_tls_files(ca: str, certificate: str) -> None:
@@ -45,15 +49,25 @@ def _create_context(ca: str, certificate: str, protocol: str) -> ssl.SSLContext:
     return context
 
 
+def _trust_additionally(context: ssl.SSLContext, file: str) -> None:
+    try:
+        context.load_verify_locations(
+            cadata=read_regular_file(Path(file), _MAX_CA_FILE_BYTES).decode("ascii", "ignore")
+        )
+    except (OSError, ValueError) as error:  # The other CAs may be enough.
+        log.warning("the CA certificates in %s cannot be used: %s", file, error)
+
+
 class UpstreamTls:
     """The TLS contexts with which a proxy connects to one upstream.
 
     The upstream's certificate is verified against the CAs in the file `ca`, or against the system's CAs if `ca` is
-    empty. The optional file `certificate` holds the proxy's client certificate and its key. The files may be replaced
-    at any time, and new connections use their current content.
+    empty. The optional file `certificate` holds the proxy's client certificate and its key. These files may be replaced
+    at any time, and new connections use their current content. The CAs in the files `extra_cas` are trusted too.
     """
 
-    def __init__(self, ca: str, certificate: str) -> None:
+    def __init__(self, ca: str, certificate: str, extra_cas: Sequence[str] = ()) -> None:
+        self._extra_cas = extra_cas
         self._files = ca, certificate
         self._modification_times: list[int] = []
         self._contexts: dict[str, ssl.SSLContext] = {}
@@ -76,6 +90,8 @@ class UpstreamTls:
         # Contexts are cached, because loading the system's CAs takes several milliseconds.
         if protocol not in self._contexts:
             self._contexts[protocol] = _create_context(*self._files, protocol)
+            for file in self._extra_cas:
+                _trust_additionally(self._contexts[protocol], file)
         return self._contexts[protocol]
 
 

@@ -52,6 +52,7 @@ class ScannedCommand:
         """Whether connections are captured. It is known once the command has been started."""
         self._on_notice = on_notice
         self._process: SupervisedProcess | None = None
+        self._ca_files = plan.ca_files
         self._keeps_log = False
         self._cleanup = contextlib.AsyncExitStack()
 
@@ -105,7 +106,7 @@ class ScannedCommand:
             await self.stop()
             await self._process.start()
             return self._process
-        options = ProcessOptions(stdout=self._log, stderr=self._log)
+        options = ProcessOptions(stdout=self._log, stderr=self._log, ca_files=self._ca_files)
         try:
             self._process = await self.capture.start(self.arguments, options)
         except CaptureUnavailable as error:

@@ -47,6 +47,8 @@ class ScanPlan:
     """The command that starts the service or, if the plan has no requests, the test command."""
     hosts: tuple[str, ...] = ()
     """The destinations on other machines that may get faults."""
+    ca_files: tuple[Path, ...] = ()
+    """The CA bundles that the command uses for the HTTPS calls to those destinations."""
     proxies: tuple[str, ...] = ()
     """The configured proxies that may get faults. If there are none, all may."""
     settings: ScanSettings = field(default_factory=ScanSettings)

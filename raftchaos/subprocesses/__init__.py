@@ -13,5 +13,6 @@ Modules:
 - `seccomp` builds the sandbox's allowlist of system calls.
 - `plugin_files` checks that the executable of a plug-in is safe to run.
 - `local_peer` runs whole peers as child processes, for the demo and the quick start.
-- `host_override` runs a command with its own `/etc/hosts` and trust stores, for `raftchaos exec`.
+- `trust_stores` makes a command trust the certificates of proxies, for `raftchaos exec` and `raftchaos scan`.
+- `host_override` runs a command with its own `/etc/hosts`, where its connections cannot be captured.
 """

@@ -99,7 +99,7 @@ class FaultTypes(ApiResponse, frozen=True):
     faults: tuple[FaultTypeView, ...]
 
 
-_FilePath = Annotated[
+FilePath = Annotated[
     str,
     Meta(
         max_length=limits.MAX_PATH_LENGTH,
@@ -136,10 +136,10 @@ class ProxyBody(ApiRequestBody, frozen=True):
     ]
     listen: Address
     upstream: Address
-    certificate: _FilePath = ""
-    key: _FilePath = ""
-    ca: _FilePath = ""
-    client_certificate: _FilePath = ""
+    certificate: FilePath = ""
+    key: FilePath = ""
+    ca: FilePath = ""
+    client_certificate: FilePath = ""
     tls: Annotated[str, Meta(max_length=16, description="starttls or refuse")] = ""
     cluster: Annotated[str, Meta(max_length=300, description="HOST:FIRST-LAST")] = ""
 

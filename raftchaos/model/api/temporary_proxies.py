@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from raftchaos.model.api.base import ApiRequestBody, ApiResponse, Name
+from raftchaos.model.api.faults import FilePath
 
 DatabaseProtocol = Literal["", "postgresql", "mysql"]
 """A protocol that negotiates TLS within the connection, or an empty string for any other."""
@@ -26,7 +27,8 @@ class TemporaryProxyBody(ApiRequestBody, frozen=True):
     `owner` is an ID that the caller chooses. `name` is the preferred name; if it is taken, a number is appended.
 
     For an `https://` upstream, the proxy terminates TLS with a certificate that the peer issues. `forwardProxy` is the
-    URL of the HTTP proxy through which such an upstream is reached, as in the variable `HTTPS_PROXY`.
+    URL of the HTTP proxy through which such an upstream is reached, as in the variable `HTTPS_PROXY`. Its
+    certificate is verified against the system's CAs and those in `caFiles`.
 
     `database` says that the upstream is a PostgreSQL or MySQL server. If that server offers TLS only with the
     certificate that its installation has generated, the proxy terminates that TLS, so that it can read the statements.
@@ -37,6 +39,7 @@ class TemporaryProxyBody(ApiRequestBody, frozen=True):
     upstream: _Upstream
     database: Annotated[DatabaseProtocol, Meta(description="postgresql or mysql")] = ""
     forward_proxy: Annotated[str, Meta(max_length=1024, description="http://[USER:PASSWORD@]HOST[:PORT]")] = ""
+    ca_files: Annotated[tuple[FilePath, ...], Meta(max_length=32, description="a list of at most 32 paths")] = ()
 
 
 class RedirectBody(ApiRequestBody, frozen=True):

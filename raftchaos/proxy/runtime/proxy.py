@@ -64,6 +64,7 @@ from raftchaos.proxy.runtime.upstream import (
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from raftchaos.proxy.stats.counters import ProxyCounters
 from raftchaos.proxy.tls.alpn import connect_with_alpn
+from raftchaos.proxy.tls.mysql_upstream import MySqlUpstreamTls
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 from raftchaos.proxy.tls.starttls import StartTlsProtocol, StartTlsSession
@@ -107,7 +108,7 @@ class ProxyServer:
         self._check_addresses: AddressCheck | None = (
             partial(cluster.check_addresses, host) if cluster and spec.server_number else None
         )
-        self.tls = UpstreamTls(spec.ca, spec.client_certificate) if https else None
+        self.tls = UpstreamTls(spec.ca, spec.client_certificate, spec.extra_cas) if https else None
         rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
         self._builtin_faults = (
             [_host_header_rewriter(host if port == _HTTPS_PORT else format_address(host, port))]
@@ -204,7 +205,9 @@ class ProxyServer:
         if self._starttls_termination is not None:
             self._starttls_termination.refresh()
         context = None if self._starttls_termination is None else self._starttls_termination.context
-        session = StartTlsSession(context, connection.engine.add_protocol_note)
+        session = StartTlsSession(
+            context, connection.engine.add_protocol_note, encrypts_upstream=self.spec.database == "mysql"
+        )
         return StartTlsProtocol(connection.client, session, self._on_starttls_rejected)
 
     def _on_starttls_rejected(self) -> None:
@@ -507,6 +510,9 @@ class ProxyServer:
             await connect_transparently(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)
 
     def _upstream_protocol(self, endpoint: SocketEndpoint) -> asyncio.Protocol:
+        client = endpoint.opposite.transport
+        if self.spec.database == "mysql" and client and (session := client.get_extra_info("starttls_session")):
+            return MySqlUpstreamTls(endpoint, session)
         if self.cluster is None or self.upstream is None:
             return endpoint
         return AddressRewritingLayer(endpoint, self.cluster, self.upstream[0])

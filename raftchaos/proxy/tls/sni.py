@@ -117,10 +117,10 @@ def _read_uint16(data: bytes, offset: int) -> int:
     return int.from_bytes(data[offset : offset + 2])
 
 
-async def peek_client_hello(client: socket.socket) -> ClientHello:
+async def peek_client_hello(client: socket.socket, timeout: float = _CLIENT_HELLO_TIMEOUT_SECONDS) -> ClientHello:
     """Return the client's ClientHello without consuming any data, or an empty `ClientHello` if none arrives."""
     with contextlib.suppress(OSError, TimeoutError):
-        async with asyncio.timeout(_CLIENT_HELLO_TIMEOUT_SECONDS):
+        async with asyncio.timeout(timeout):
             await wait_readable(client)
             while data := client.recv(_READ_BYTES, socket.MSG_PEEK):
                 if (hello := parse_client_hello(data)) is not None:

@@ -22,7 +22,7 @@ _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 _POSTGRESQL_GSSENC_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x30"
 _POSTGRESQL_REQUEST_BYTES: Final = 8
 
-_MYSQL_CLIENT_SSL: Final = 0x08
+MYSQL_CLIENT_SSL: Final = 0x08
 """The CLIENT_SSL flag within the second byte of MySQL's capability flags."""
 _MYSQL_HANDSHAKE_MARKER: Final = b"\0\0\x0a"
 """Bytes 2 to 4 of the initial handshake: the high byte of its length, sequence ID 0 and protocol version 10."""
@@ -33,7 +33,7 @@ The bytes in between hold the connection ID, eight bytes of salt, a filler and t
 """
 _MYSQL_HEADER_BYTES: Final = 4
 _MYSQL_SEQUENCE_ID_INDEX: Final = 3
-_MYSQL_CLIENT_FLAG_INDEX: Final = 5
+MYSQL_CLIENT_FLAG_INDEX: Final = 5
 """The index of the byte with CLIENT_SSL in the client's SSLRequest and HandshakeResponse packets."""
 _MAX_LOGIN_PACKET_BYTES: Final = 64 * 1024
 
@@ -41,14 +41,24 @@ _MAX_LOGIN_PACKET_BYTES: Final = 64 * 1024
 class StartTlsSession:
     """The sans-I/O state of the TLS negotiation and encryption on one connection."""
 
-    def __init__(self, context: ssl.SSLContext | None, add_protocol_note: Callable[[str, str], None]) -> None:
+    def __init__(
+        self,
+        context: ssl.SSLContext | None,
+        add_protocol_note: Callable[[str, str], None],
+        *,
+        encrypts_upstream: bool = False,
+    ) -> None:
         """Create the session for a new connection.
 
         Args:
             context: The server context with which to terminate TLS, or None to refuse TLS.
             add_protocol_note: Reports how TLS was handled. It is called with the protocol's name and either `tls_ended`
                 (the proxy terminates TLS) or `tls_refused`.
+            encrypts_upstream: Whether `MySqlUpstreamTls` repeats a MySQL client's SSLRequest to the server.
         """
+        self._encrypts_upstream = encrypts_upstream
+        self.mysql_ssl_request = b""
+        """The SSLRequest to repeat to the server, once a MySQL client has sent one."""
         self._context = context
         self._add_protocol_note = add_protocol_note
         self._tls: ssl.SSLObject | None = None
@@ -157,7 +167,7 @@ class StartTlsSession:
         may_become_request = _POSTGRESQL_SSL_REQUEST[:-1].startswith(self._client_buffer)
         return b"" if may_become_request else self._pass_through()
 
-    # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest, which the server never sees.
+    # ---- MySQL: the server offers TLS, and the client accepts with an SSLRequest.
 
     def _handle_mysql_handshake(self) -> bytes:
         """Rewrite the server's initial handshake to offer TLS (CLIENT_SSL) only if the proxy can terminate it.
@@ -175,24 +185,36 @@ class StartTlsSession:
             return data
         if self._context is not None:
             self._client_handler = self._handle_mysql_ssl_request
-        elif data[flag_index] & _MYSQL_CLIENT_SSL:
+        elif data[flag_index] & MYSQL_CLIENT_SSL:
             self._add_protocol_note("mysql", "tls_refused")
         server_flags = data[flag_index]
-        flags = server_flags & ~_MYSQL_CLIENT_SSL if self._context is None else server_flags | _MYSQL_CLIENT_SSL
+        flags = server_flags & ~MYSQL_CLIENT_SSL if self._context is None else server_flags | MYSQL_CLIENT_SSL
         return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
 
     def _handle_mysql_ssl_request(self) -> bytes:
         """Start TLS if the client's first packet is an SSLRequest, and forward any other packet unchanged."""
         data = self._client_buffer
         size = _MYSQL_HEADER_BYTES + int.from_bytes(data[:3], "little")
-        if len(data) < max(_MYSQL_CLIENT_FLAG_INDEX + 1, size):
+        if len(data) < max(MYSQL_CLIENT_FLAG_INDEX + 1, size):
             return b""
-        if not data[_MYSQL_CLIENT_FLAG_INDEX] & _MYSQL_CLIENT_SSL or self._context is None:
+        if not data[MYSQL_CLIENT_FLAG_INDEX] & MYSQL_CLIENT_SSL or self._context is None:
             return self._pass_through()
         self._client_buffer = data[size:]
-        self._client_handler = self._renumber_client_packets
-        self._server_handler = self._renumber_server_packets
+        if self._encrypts_upstream:
+            self.mysql_ssl_request = data[:size]
+            self._client_handler = self._clear_mysql_ssl_flag
+        else:
+            self._client_handler = self._renumber_client_packets
+            self._server_handler = self._renumber_server_packets
         return self._start_tls("mysql", self._context)
+
+    def _clear_mysql_ssl_flag(self) -> bytes:
+        """Clear CLIENT_SSL in the HandshakeResponse, so that the proxy goes on parsing the connection."""
+        if len(self._client_buffer) <= MYSQL_CLIENT_FLAG_INDEX:
+            return b""
+        data = bytearray(self._pass_through())
+        data[MYSQL_CLIENT_FLAG_INDEX] &= ~MYSQL_CLIENT_SSL
+        return bytes(data)
 
     def _renumber_client_packets(self) -> bytes:
         """Decrement the sequence IDs of the client's login packets, since the server never saw the SSLRequest.
@@ -204,8 +226,8 @@ class StartTlsSession:
             self._client_buffer = self._client_buffer[len(packet) :]
             packet[_MYSQL_SEQUENCE_ID_INDEX] = (packet[_MYSQL_SEQUENCE_ID_INDEX] - 1) % 256
             is_handshake_response = packet[_MYSQL_SEQUENCE_ID_INDEX] == 1
-            if is_handshake_response and len(packet) > _MYSQL_CLIENT_FLAG_INDEX:
-                packet[_MYSQL_CLIENT_FLAG_INDEX] &= ~_MYSQL_CLIENT_SSL
+            if is_handshake_response and len(packet) > MYSQL_CLIENT_FLAG_INDEX:
+                packet[MYSQL_CLIENT_FLAG_INDEX] &= ~MYSQL_CLIENT_SSL
             output += packet
         return output
 
@@ -309,8 +331,10 @@ class _PlaintextTransport:
         """Return information about the transport.
 
         The additional key `rewritten` is always true. It tells the proxy that this layer changes the socket's bytes, so
-        the proxy must not use the socket directly.
+        the proxy must not use the socket directly. The key `starttls_session` gives the `StartTlsSession`.
         """
+        if name == "starttls_session":
+            return self._session
         return True if name == "rewritten" else self._transport.get_extra_info(name, default)
 
     def __getattr__(self, name: str) -> Any:

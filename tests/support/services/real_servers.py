@@ -122,7 +122,7 @@ def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] =
 
 
 @contextlib.contextmanager
-def mariadb(folder: Path) -> Iterator[int]:
+def mariadb(folder: Path, *extra_options: str) -> Iterator[int]:
     """Run a MariaDB server whose root user needs no password, and yield its port."""
     port = free_port()
     data = folder / "mariadb"
@@ -143,6 +143,7 @@ def mariadb(folder: Path) -> Iterator[int]:
         f"--port={port}",
         "--bind-address=127.0.0.1",
         f"--socket={folder}/mariadb.sock",
+        *extra_options,
     ]
     with running_server(folder, port, "mariadbd", "--no-defaults", *options, "--innodb-flush-log-at-trx-commit=0"):
         yield port

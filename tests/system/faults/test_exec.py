@@ -138,7 +138,7 @@ def provider(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 def cluster(tmp_path_factory: pytest.TempPathFactory, provider: Path) -> Iterator[Cluster]:
     # Another user must be able to call the API.
     peers = Cluster(tmp_path_factory.mktemp("cluster"), ("--insecure",))
-    proxy = {"name": "pay", "listen": f"127.1.0.1:{PORT}", "upstream": f"https://{HOSTNAME}:{PORT}"}
+    proxy = {"name": "pay", "listen": "127.0.0.1:0", "upstream": f"https://{HOSTNAME}:{PORT}"}
     peers.start(1, lambda _: [{**proxy, "certificate": "auto", "ca": str(provider)}])
     yield peers
     peers.end()
@@ -278,22 +278,22 @@ def test_a_program_that_pins_the_certificate_reaches_its_provider_and_the_task_i
     assert "certificate of pay 1 time; connections passed through encrypted: 2" in peer.cli("proxy", "list").stdout
 
 
-def test_exec_replaces_itself_with_the_command(cluster: Cluster, tmp_path: Path) -> None:
-    """The command keeps the PID, so that signals reach it, and its exit code is passed on. No files are left."""
+def test_exec_passes_on_the_exit_code_and_leaves_no_files(cluster: Cluster, tmp_path: Path) -> None:
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
-    command = exec_command(cluster["node-1"], ["sh", "-c", "echo $$; exit 7"])
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=environment) as process:
-        assert process.communicate(timeout=30)[0] == f"{process.pid}\n"
-        assert process.returncode == 7
+    command = exec_command(cluster["node-1"], ["sh", "-c", "exit 7"])
+    assert subprocess.run(command, env=environment, timeout=30, check=False).returncode == 7
     assert list(tmp_path.iterdir()) == []
 
 
-def test_exec_starts_nothing_that_would_reach_the_real_provider(cluster: Cluster, tmp_path: Path) -> None:
-    started = tmp_path / "started"
+def test_https_is_captured_where_namespaces_are_forbidden(cluster: Cluster, tmp_path: Path) -> None:
     forbid = "echo 0 > /proc/sys/user/max_mnt_namespaces"
     command = ["unshare", "--user", "--map-root-user", "sh", "-c", f'{forbid} && exec "$@"', "sh"]
-    command += exec_command(cluster["node-1"], ["touch", str(started)])
-    process = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
-    assert process.returncode != 0
-    assert "the command was not started" in process.stderr
-    assert not started.exists()
+    command += exec_command(cluster["node-1"], ["sh", "-c", CURL])
+    environment = {"PATH": os.environ["PATH"], "TMPDIR": str(tmp_path)}
+    task = start_fault(cluster, "http_error", statusCode=503)
+    process = subprocess.run(
+        command, input="\n", stdout=subprocess.PIPE, text=True, env=environment, timeout=30, check=False
+    )
+    cancel_task(cluster, task)
+    assert process.stdout == "503\n"
+    wait_until(lambda: not any(tmp_path.iterdir()), 20, "the copies of the CA files are removed")

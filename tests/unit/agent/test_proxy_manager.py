@@ -274,7 +274,6 @@ async def test_a_generated_certificate_stays_the_same_after_a_restart(tmp_path: 
         ("127.1.0.1:443", "api.pay.test:443", "", "requires an https:// service address with a host name"),
         ("127.1.0.1:443", "https://192.0.2.1", "", "requires an https:// service address with a host name"),
         ("127.1.0.1:443", "https://api.pay.test", "/tls.key", "and no key file"),
-        ("127.1.0.1:8443", "https://api.pay.test", "", "with the port 443, such as 127.1.0.1:443"),
         ("0.0.0.0:443", "https://api.pay.test", "", "expected a loopback address"),
     ],
 )

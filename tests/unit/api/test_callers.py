@@ -413,3 +413,13 @@ def test_authentication_errors_have_their_http_statuses() -> None:
     statuses = {error.spec.http_status for error in (Unauthenticated, Forbidden, TooManyFailures)}
     assert statuses == {401, 403, 429}
     assert limits.MAX_CALLER_LENGTH > 253  # a host name
+
+
+async def test_a_token_gives_no_access_to_unix_sockets(secured: SecuredPeer) -> None:
+    admin = bearer_header(secured.token("admin"))
+    for upstream, expected_status in (("127.0.0.1:5432", 201), ("unix:/run/postgresql/.s.PGSQL.5432", 403)):
+        body = {"owner": "me", "name": "postgresql", "upstream": upstream}
+        assert (await secured.ask("POST", f"{API}/temporary-proxies", json=body, headers=admin))[0] == expected_status
+    redirect = {"owner": "me", "upstream": "unix:/run/docker.sock"}
+    path = f"{API}/temporary-proxies/postgresql/redirect"
+    assert (await secured.ask("POST", path, json=redirect, headers=admin))[0] == 403

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
-from raftchaos.subprocesses.host_override import _extend_java_keystore, _override_hosts
+from raftchaos.subprocesses.host_override import _override_hosts
+from raftchaos.subprocesses.trust_stores import _extend_java_keystore
 
 
 def test_only_the_named_hosts_are_overridden() -> None:
