@@ -139,14 +139,17 @@ class Health:
                 last_failure = outcome
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
             has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not unused
-            if has_recovered or (now() - started_at >= limit and (unused or not streak)):
+            # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
+            is_damaged = not streak or self._is_disconnected(profile, unused, started_at)
+            wait = limit if is_damaged else min(limit, self._knowledge.settings.recovery_seconds)
+            if has_recovered or (now() - started_at >= wait and (unused or not streak)):
                 break
             if not streak and failures in _FAILURES_BEFORE_LOGIN:
                 await self._requests[name].prepare()
             if unused or not streak:
                 await asyncio.sleep(pauses.next())
 
-        is_disconnected = streak > 0 and any(self._is_disconnected(profile, each, started_at) for each in unused)
+        is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at)
         recovery = Recovery(now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code)
         self._bypassed.update((name, dependency) for dependency in unused)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
@@ -176,8 +179,7 @@ class Health:
             await self._tracer.wait_until(lambda: not unused(), profile.linger_seconds)
         return unused()
 
-    def _is_disconnected(self, profile: RequestProfile, dependency: str, since: float) -> bool:
-        """Return whether nothing has connected to a dependency. An HTTP client connects only when it has a call."""
-        if any(call.protocol in HTTP_PROTOCOLS for call in profile.calls_to(dependency)):
-            return False
-        return not any(call.proxy == dependency for call in self._tracer.calls_since(since))
+    def _is_disconnected(self, profile: RequestProfile, dependencies: set[str], since: float) -> bool:
+        """Return whether one of the dependencies has had no traffic at all. For HTTP, that is normal."""
+        http_dependencies = {call.dependency for call in profile.calls if call.protocol in HTTP_PROTOCOLS}
+        return bool(dependencies - http_dependencies - {call.proxy for call in self._tracer.calls_since(since)})

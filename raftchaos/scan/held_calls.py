@@ -20,11 +20,10 @@ from typing import Final
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.trials import Observation, Trial
 from raftchaos.model.scan.calls import Call, CallOutcome
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.ports import ScanRequest
 from raftchaos.scan.sends import Send, Sends
-from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.tracer import Tracer
 
 _REACTION_SECONDS: Final = 0.2
 _REACTION_FACTOR: Final = 3.0
@@ -125,14 +124,13 @@ class HeldCalls:
         return call is not None and call.outcome is CallOutcome.PENDING
 
     def _observe(self, launch: _Launch) -> Observation:
-        if launch.send.has_ended:
-            response = launch.send.response()
-            return Observation(launch.trial, response.outcome, response.seconds, took_effect=True)
+        response = launch.send.response()
         return Observation(
             launch.trial,
-            Outcome(OutcomeKind.NO_RESPONSE),
-            now() - launch.send.sent_at,
+            response.outcome,
+            response.seconds,
             took_effect=True,
+            has_pending_call=self._is_call_pending(launch),
             was_repeated=launch.repetition is not None and not launch.repetition.send.has_ended,
         )
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -19,7 +20,7 @@ from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.schedule import MAX_ATTEMPTS, PlannedTrial, Schedule
 from raftchaos.core.scan.settings import ScanSettings
 from raftchaos.core.scan.trials import Observation, Procedure, Stage, Trial
-from raftchaos.errors import ScanEnded
+from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
 from raftchaos.model.scan.progress import FindingConfirmed, LearningFinished, ScanEvent, TrialStarted
 from raftchaos.model.scan.results import CheckName, NotReached, NotReachedReason, ScanResult
 from raftchaos.scan.health import Health, ServiceDown
@@ -27,6 +28,8 @@ from raftchaos.scan.learner import learn
 from raftchaos.scan.ports import ScanRequest, ServiceProcess
 from raftchaos.scan.tracer import Tracer, now
 from raftchaos.scan.trial_runner import TrialRunner
+
+log = logging.getLogger(__name__)
 
 _QUICK_TRIAL_SECONDS: Final = 0.5
 """A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
@@ -99,7 +102,10 @@ class Scanner:
             self._on_event(LearningFinished(dependencies, describe_requests(self._knowledge, dependencies)))
             while batch := self._schedule.next_batch():
                 if batch := [planned for planned in batch if not self._skip_if_redundant(planned)]:
-                    await self._run_batch(batch)
+                    try:
+                        await self._run_batch(batch)
+                    except (UsageError, FaultRefused) as error:
+                        await self._skip_refused(batch, error)
         except ServiceDown:
             self._report_final_damage()
             return NotReachedReason.SERVICE_DOWN
@@ -129,6 +135,18 @@ class Scanner:
         self._conclusions.add_not_reached(NotReachedReason.SIMILAR_FINDING, planned.checks, trial)
         self._finish(planned)
         return True
+
+    async def _skip_refused(self, batch: Sequence[PlannedTrial], error: RaftchaosError) -> None:
+        """Go on without a trial whose fault the peer has refused. Overlapping trials are first run apart."""
+        await self._tracer.revert_all()
+        unfinished = [planned for planned in batch if planned in self._schedule.pending]
+        if len(unfinished) > 1:
+            self._schedule.separate(unfinished)
+            return
+        for planned in unfinished:
+            log.warning("A trial of %s was skipped: %s", planned.trial.request, error.message)
+            self._conclusions.add_not_reached(NotReachedReason.FAULT_REFUSED, planned.checks, planned.trial)
+            self._finish(planned)
 
     async def _run_batch(self, batch: Sequence[PlannedTrial]) -> None:
         trial = batch[0].trial

@@ -38,7 +38,11 @@ class Tracer:
         self.dropped_calls = 0
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
-        """Inject faults in addition to the active ones, and return them with the unique IDs that they were given."""
+        """Inject faults in addition to the active ones, and return them with the unique IDs that they were given.
+
+        Raises:
+            UsageError, FaultRefused: The peer cannot inject one of them. The caller must revert the others.
+        """
         injected = [replace(fault, id=f"{fault.type}-{next(self._fault_numbers)}") for fault in faults]
         self._faults += injected
         await self.refresh()

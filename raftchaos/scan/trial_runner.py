@@ -15,10 +15,12 @@ from raftchaos.scan.health import Health
 from raftchaos.scan.held_calls import HeldCalls
 from raftchaos.scan.ports import ScanRequest
 from raftchaos.scan.sends import Sends
-from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.tracer import Tracer, now
 
 _LATE_CALL_SECONDS: Final = 0.1
 """How long a call that has not come by the time of the response is still awaited."""
+_SEND_PAUSE_SECONDS: Final = 0.1
+"""The pause before a failed request is sent again, which keeps the scan from being a load."""
 _QUEUEING_SECONDS: Final = 0.15
 """The time that concurrent requests get to occupy the service's workers before the bystanders are sent."""
 
@@ -41,6 +43,9 @@ class TrialRunner:
         await self._begin([trial])
         if trial.procedure is Procedure.SATURATE:
             observation = await self._saturate(trial)
+            await self._tracer.watch(grace_seconds)
+        elif trial.procedure is Procedure.KEEP_SENDING:
+            observation = await self._keep_sending(trial)
             await self._tracer.watch(grace_seconds)
         else:
             observation = await self._send_once(trial, grace_seconds)
@@ -107,6 +112,29 @@ class TrialRunner:
         affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]
         own_calls = self._knowledge.profiles[trial.request].own_calls(affected, self._knowledge.background)
         return not faults or any(call.started_at >= sent_at for call in own_calls)
+
+    async def _keep_sending(self, trial: Trial) -> Observation:
+        profile = self._knowledge.profiles[trial.request]
+        settings = self._knowledge.settings
+        faults = await self._tracer.inject(trial.faults)
+        started_at = now()
+        failed_sends = 0
+        async with Sends(self._tracer) as sends:
+            while True:
+                send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
+                await sends.wait([send], math.inf)
+                outcome = send.response().outcome
+                if outcome.is_good:
+                    break
+                failed_sends += 1
+                if now() - started_at >= settings.recovery_seconds:
+                    break
+                await self._tracer.watch(_SEND_PAUSE_SECONDS)
+        seconds = now() - started_at
+        await self._tracer.revert_all()
+        calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
+        took_effect = self._took_effect(trial, faults, started_at)
+        return Observation(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
 
     async def _saturate(self, trial: Trial) -> Observation:
         profile = self._knowledge.profiles[trial.request]

@@ -87,6 +87,12 @@ def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:
     return Trial(profile.name, dependencies[-1], faults, Stage.OUTAGE)
 
 
+def half_open(profile: RequestProfile, dependency: str) -> Trial:
+    """Return the trial in which the open connections to a dependency go silent, while new ones work."""
+    fault = TrialFault("half_open", dependency, "half_open")
+    return Trial(profile.name, dependency, (fault,), Stage.SLOW, procedure=Procedure.KEEP_SENDING)
+
+
 def hang(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which a dependency replies to no call."""
     return Trial(profile.name, dependency, (TrialFault("blackhole", dependency, "blackhole"),), Stage.SLOW)

@@ -19,6 +19,7 @@ class PastTrial:
     outcome: Outcome
     seconds: float
     affected_calls: int
+    has_pending_call: bool
     reached_dependencies: frozenset[str]
 
 
@@ -44,7 +45,12 @@ class Knowledge:
             call.proxy for call in observation.calls if call.kind not in (CallKind.CONNECT, CallKind.HANDSHAKE)
         )
         self.history[observation.trial.key] = PastTrial(
-            observation.trial, observation.outcome, observation.seconds, len(observation.affected_calls), reached
+            observation.trial,
+            observation.outcome,
+            observation.seconds,
+            len(observation.affected_calls),
+            observation.has_pending_call,
+            reached,
         )
 
     def past_trials(self, request: str, dependency: str) -> list[PastTrial]:

@@ -17,6 +17,8 @@ MAX_ATTEMPTS: Final = 3
 """How often a trial is run if its faults do not take effect, for example because a background call takes them."""
 _MAX_TRIALS: Final = 2000
 """The number of trials that a scan plans. Its default time budget does not suffice for more."""
+_FIRST_COMMAND_TRIALS: Final = 4
+"""The trials of a command for one dependency and stage that keep their turn, so that each stage gets some time."""
 _MAX_OVERLAPPING_TRIALS: Final = 24
 """The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
 
@@ -27,6 +29,8 @@ class PlannedTrial:
 
     trial: Trial
     checks: list[CheckName] = field(default_factory=list)
+    is_deferred: bool = False
+    """Whether the trial runs only after the others, if there is time."""
     attempts: int = 0
     group: int = 0
     """Held calls overlap only within a group."""
@@ -38,6 +42,7 @@ class Schedule:
     def __init__(self, knowledge: Knowledge) -> None:
         self._knowledge = knowledge
         self._planned: dict[bytes, PlannedTrial] = {}
+        self._similar_trials: Counter[tuple[str, str, Stage]] = Counter()
         self._last_group = 0
         self._fatal_targets: set[tuple[str, str]] = set()
         self.pending: list[PlannedTrial] = []
@@ -84,7 +89,7 @@ class Schedule:
 
     def _rank(self, planned: PlannedTrial) -> tuple[bool, Stage]:
         trial = planned.trial
-        return ((trial.request, trial.dependency) in self._fatal_targets, trial.stage)
+        return (planned.is_deferred or (trial.request, trial.dependency) in self._fatal_targets, trial.stage)
 
     def _plan(self) -> None:
         for profile in self._knowledge.working_profiles:
@@ -105,7 +110,11 @@ class Schedule:
                     None
                 )
                 return
-            self._planned[trial.key] = PlannedTrial(trial)
+            similar = (trial.request, trial.dependency, trial.stage)
+            self._similar_trials[similar] += 1
+            is_slow = not self._knowledge.profiles[trial.request].is_concurrent
+            is_deferred = is_slow and self._similar_trials[similar] > _FIRST_COMMAND_TRIALS
+            self._planned[trial.key] = PlannedTrial(trial, is_deferred=is_deferred)
             self.pending.append(self._planned[trial.key])
         checks = self._planned[trial.key].checks
         if check is not None and check not in checks:

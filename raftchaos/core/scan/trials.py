@@ -34,6 +34,8 @@ class Procedure(Enum):
     """Send the request once, and wait for it to end."""
     HOLD = auto()
     """Send the request, and wait while its call is held. Trials of this kind overlap with each other."""
+    KEEP_SENDING = auto()
+    """Send the request again and again, until it succeeds or the time for recovery has passed."""
     SATURATE = auto()
     """Send the request many times at once, and then send the trial's bystanders."""
 
@@ -116,6 +118,10 @@ class Observation:
     """The request's calls, in order. It is empty if requests overlapped, because calls cannot be attributed then."""
     bystanders: tuple[Response, ...] = ()
     recovery: Recovery = Recovery()
+    failed_sends: int = 0
+    """The number of sends that failed, if the trial keeps sending."""
+    has_pending_call: bool = False
+    """Whether the client had neither closed the connection of a held call, nor canceled the call, by the end."""
     was_repeated: bool = False
     """Whether a repetition ran at the same time, and was also still waiting at the end."""
 

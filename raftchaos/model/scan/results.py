@@ -238,6 +238,8 @@ class NotReachedReason(StrEnum):
     """The check needs concurrent requests, and the request is a command or a function."""
     TOO_MANY_CALLS = "too_many_calls"
     """The request makes more calls than a scan tries or records."""
+    FAULT_REFUSED = "fault_refused"
+    """The peer could not inject the fault into the dependency's proxy."""
     SIMILAR_FINDING = "similar_finding"
     """The trial takes seconds, and the same check already has a finding for this dependency."""
     SERVICE_DOWN = "service_down"

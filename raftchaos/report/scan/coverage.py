@@ -37,6 +37,7 @@ _NOT_REACHED_REASONS: Final = {
     NotReachedReason.NO_INDEPENDENT_REQUEST: "add a request that does not use it, such as a health check",
     NotReachedReason.NOT_CONCURRENT: "this needs concurrent HTTP requests. Name some with `--url`",
     NotReachedReason.TOO_MANY_CALLS: "there are more calls than a scan tries",
+    NotReachedReason.FAULT_REFUSED: "the fault could not be injected into this proxy",
     NotReachedReason.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     NotReachedReason.SERVICE_DOWN: "the service was down, and could not be restarted",
     NotReachedReason.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",

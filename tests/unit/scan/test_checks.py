@@ -62,6 +62,15 @@ def test_timeout(outcome, seconds, expected):
     assert evidence(timeout, CART, trial, outcome, seconds) == expected
 
 
+@pytest.mark.parametrize("has_pending_call", [True, False])
+def test_a_slow_command_lacks_a_timeout_only_if_its_call_is_pending(has_pending_call):
+    command = profile("pytest", [QUERY])
+    (trial,) = planned(timeout, command)
+    assert (
+        bool(evidence(timeout, command, trial, NO_RESPONSE, 11, has_pending_call=has_pending_call)) is has_pending_call
+    )
+
+
 @pytest.mark.parametrize(("attempts", "hangs"), [(4, True), (2, False)])
 def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
     knowledge = knowledge_of(CART)
@@ -84,6 +93,17 @@ def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
 )
 def test_recovery(aftermath, expected):
     assert evidence(recovery, CART, planned(recovery, CART)[0], recovery=aftermath) == expected
+
+
+@pytest.mark.parametrize(("calls", "is_stuck"), [((), True), ((sql("connect"),), False)])
+def test_a_client_that_keeps_a_silent_connection_must_replace_it(calls, is_stuck):
+    knowledge = knowledge_of(CART)
+    trial = faults.half_open(CART, "postgresql")
+    assert trial not in planned(recovery, CART, knowledge)
+    knowledge.remember(Observation(planned(timeout, CART)[0], bad(), 1.0, took_effect=True, has_pending_call=True))
+    assert trial in planned(recovery, CART, knowledge)
+    result = evidence(recovery, CART, trial, bad(), 10.0, calls=calls, failed_sends=9)
+    assert result == (results.NeverRecovered(9, 10.0, bad()) if is_stuck else None)
 
 
 def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():

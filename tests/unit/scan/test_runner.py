@@ -178,6 +178,26 @@ async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(depe
     assert (CheckName.WRONG_STATUS, NotReachedReason.NOT_REPRODUCED) in not_reached
 
 
+async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
+    connection = asyncio.Lock()
+
+    async def call_on_single_connection() -> bool:
+        async with connection:
+            return await dependencies.call("a", timeout=None)
+
+    async with asyncio.TaskGroup() as calls:
+
+        async def cart() -> int:
+            call = calls.create_task(call_on_single_connection())
+            await asyncio.wait([call], timeout=0.4)
+            return 200 if call.done() and call.result() else 503
+
+        settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
+        result = await Scanner(dependencies, [Endpoint("GET /cart", cart)], settings=settings).run()
+
+    assert fingerprints(result) == {"recovery:a:half_open"}
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await Scanner(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()

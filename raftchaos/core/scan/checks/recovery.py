@@ -13,7 +13,9 @@ from raftchaos.core.scan import faults
 from raftchaos.core.scan.checks.base import Check, Plan, Weakness
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.learning import RequestProfile
-from raftchaos.core.scan.trials import Observation
+from raftchaos.core.scan.trials import Observation, Procedure
+from raftchaos.model.scan.calls import CallKind, CallOutcome
+from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.scan.results import (
     CheckName,
     LaterRequestsFailed,
@@ -40,6 +42,17 @@ def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan
             # Calls of one name, such as GET in Redis, often come from different places in the code.
             yield faults.single_failure(profile, call, "reset_peer", {}, number=call.count)
     yield faults.outage(profile, [dependency])
+    if _first_to_keep_silent_connection(dependency, knowledge) == profile.name:
+        yield faults.half_open(profile, dependency)
+
+
+def _first_to_keep_silent_connection(dependency: str, knowledge: Knowledge) -> str | None:
+    """Return the first request that failed on a held call, but left its connection open and may use it again."""
+    for past in knowledge.history.values():
+        has_failed = not past.outcome.is_good and past.outcome.kind is not OutcomeKind.NO_RESPONSE
+        if past.trial.dependency == dependency and has_failed and past.has_pending_call:
+            return past.trial.request
+    return None
 
 
 def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledge) -> Weakness | None:
@@ -57,6 +70,12 @@ def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledg
             return Weakness(Severity.MEDIUM, evidence, "never_reconnected")
         evidence = NeverRecovered(recovery.failed_requests, recovery.seconds, recovery.last_failure)
         return Weakness(Severity.HIGH, evidence, "never_recovered")
+    if observation.trial.procedure is Procedure.KEEP_SENDING and not observation.outcome.is_good:
+        # A service that closes or opens connections is working its way through a pool of silent ones.
+        calls = [call for call in observation.calls if call.proxy == observation.trial.dependency]
+        if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):
+            evidence = NeverRecovered(observation.failed_sends, observation.seconds, observation.outcome)
+            return Weakness(Severity.HIGH, evidence, "half_open")
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
         return Weakness(
             Severity.LOW,

@@ -36,10 +36,13 @@ def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledg
     trial = observation.trial
     if observation.outcome.kind is not OutcomeKind.NO_RESPONSE:
         return None
-    if observation.seconds < knowledge.settings.timeout_seconds:
+    if observation.seconds < knowledge.settings.timeout_seconds + profile.seconds:
         return None
-    # Added latency and a queue of concurrent requests make a request slow even if each call has a timeout.
-    if trial.has_fault("latency") or trial.procedure is Procedure.SATURATE:
+    # A command may be slow because each of its many tests fails slowly. Only a single call shows a missing timeout.
+    if not profile.is_concurrent and not observation.has_pending_call:
+        return None
+    # Added latency and other sends make a trial slow even if each call has a timeout.
+    if trial.has_fault("latency") or trial.procedure not in (Procedure.SEND, Procedure.HOLD):
         return None
     return Weakness(Severity.MEDIUM, StillWaiting(observation.seconds))
 
