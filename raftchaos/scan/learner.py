@@ -49,6 +49,7 @@ async def learn(
     )
     idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
     knowledge.background = Background(await _watch(tracer, now(), idle_seconds), idle_seconds)
+    knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
     for traits, samples in samples_by_traits.items():
         knowledge.profiles[traits.name] = learn_profile(traits, samples, knowledge.background)
 

@@ -221,7 +221,7 @@ class Scanner:
         """Return whether a control without the faults goes well, and the same weakness then shows again."""
         trial = observation.trial
         control = await self._trial_runner.run(replace(trial, faults=()))
-        if not all(response.outcome.is_good for response in (control, *control.bystanders)):
+        if not (control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)):
             return False
         if check.name is CheckName.TIMEOUT and observation.was_repeated:
             return True
@@ -258,7 +258,7 @@ class Scanner:
         if damage is None or self._last_observation is None:
             return
         name, late_recovery = damage
-        trial: Trial = self._last_observation.trial
+        trial = self._last_observation.trial
         if late_recovery.exit_code is not None:
             self._last_observation = replace(self._last_observation, recovery=late_recovery)
             await self._judge(recovery.CHECK, self._last_observation, _LATE_EXIT_SECONDS)

@@ -31,6 +31,8 @@ class Knowledge:
     background: Background = field(default_factory=Background)
     profiles: dict[str, RequestProfile] = field(default_factory=dict)
     """The profile of each request, by its name."""
+    client_libraries: dict[str, str] = field(default_factory=dict)
+    """The client library of each dependency, as far as its handshake has revealed it."""
     history: dict[bytes, PastTrial] = field(default_factory=dict)
     """The trials that have taken effect, by their keys."""
 

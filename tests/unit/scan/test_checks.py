@@ -267,7 +267,7 @@ def test_many_calls_that_each_fail_once_are_no_storm():
     assert evidence(retry_storm, request, planned(retry_storm, request)[0], calls=calls) is None
 
 
-@pytest.mark.parametrize(("pause", "is_ignored"), [(0.1, True), (1.0, False)])
+@pytest.mark.parametrize(("pause", "is_ignored"), [(0.9, True), (2.0, False)])
 def test_retry_after(pause, is_ignored):
     request = profile("POST /orders", [charge()])
     (trial,) = (trial for trial in planned(retry_storm, request) if trial.stage is Stage.SINGLE_FAILURE)

@@ -26,18 +26,20 @@ _MIN_ATTEMPTS: Final = 8
 """The number of attempts that make a storm. Common clients try up to five times, and two layers of three make nine."""
 _MIN_PAUSE_SECONDS: Final = 0.025
 """The median pause that counts as backing off. A busy machine lengthens pauses, so it cannot cause a finding."""
-_RETRY_AFTER_SECONDS: Final = 1
-"""The shortest delay that the header can ask for."""
-_RETRY_AFTER_TOLERANCE: Final = 0.5
-"""The share of the requested delay that a client must wait. Some add jitter to it."""
+_RETRY_AFTER_SECONDS: Final = 2
+_RETRY_AFTER_TOLERANCE: Final = 0.6
+"""The share of the requested delay that a client must wait. It exceeds the common first backoff of 0 to 1 s."""
+_AWS_LIBRARY_PREFIXES: Final = ("boto", "aws-", "aiobotocore")
+"""The services of AWS ask for a pause by an error code rather than by the header, so their clients may ignore it."""
 _CONNECTIONS_PER_CALL: Final = 2
 """The connections that one call may cause during an outage: its own, and one to write a fallback value to a cache."""
 
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
+    is_aws = knowledge.client_libraries.get(dependency, "").lower().startswith(_AWS_LIBRARY_PREFIXES)
     for call in faults.sample_of_targets(profile, dependency):
         yield from faults.lasting_failures(profile, call)
-        if call.protocol is CallProtocol.HTTP:
+        if call.protocol is CallProtocol.HTTP and not is_aws:
             parameters = {"statusCode": 429, "headers": {"Retry-After": str(_RETRY_AFTER_SECONDS)}}
             yield faults.single_failure(profile, call, "http_error", parameters)
 

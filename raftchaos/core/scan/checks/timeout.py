@@ -6,7 +6,7 @@ from raftchaos.core.scan import faults
 from raftchaos.core.scan.checks.base import Check, Plan, Weakness
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.learning import RequestProfile
-from raftchaos.core.scan.trials import Observation, Procedure
+from raftchaos.core.scan.trials import Observation, Procedure, Stage
 from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.scan.results import (
     CheckName,
@@ -43,6 +43,9 @@ def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledg
         return None
     # Added latency and other sends make a trial slow even if each call has a timeout.
     if trial.has_fault("latency") or trial.procedure not in (Procedure.SEND, Procedure.HOLD):
+        return None
+    # A single error reply has asked for a pause, with `Retry-After`.
+    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
         return None
     return Weakness(Severity.MEDIUM, StillWaiting(observation.seconds))
 
