@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.demo.demonstration import DemoOutcome
+    from raftchaos.model.api.scan_report import ScanReport
     from raftchaos.model.api.tasks import TaskView
 
 
@@ -50,11 +51,11 @@ if TYPE_CHECKING:
 def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
     """Run a demonstration with three peers and a small shop.
 
-    The shop fails an experiment. A corrected release of the shop then passes the same experiment, even though the
-    cluster's leader is killed while the experiment runs.
+    A scan finds two weaknesses in the shop. Then the shop fails an experiment, and a corrected release passes the same
+    experiment, even though the cluster's leader is killed while the experiment runs.
 
-    Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that both verdicts
-    are as expected, the experiment survived the loss of the leader, and no fault was left behind.
+    Everything runs on loopback in a temporary folder, and is stopped at the end. Exit code 0 means that the findings
+    and verdicts are as expected, the experiment survived the loss of the leader, and no fault was left behind.
 
     \b
     Example:
@@ -131,7 +132,7 @@ def run_demo() -> DemoOutcome:
     started_at = time.monotonic()
     with task_display() as display:
         demonstration = Demonstration(
-            lambda text: print_note(f"{time.monotonic() - started_at:5.1f} s  {text}"), display.update
+            lambda text: print_note(f"{time.monotonic() - started_at:5.1f} s  {text}"), _print_scan, display.update
         )
 
         async def run_until_signal() -> DemoOutcome:
@@ -152,6 +153,22 @@ def run_demo() -> DemoOutcome:
                 kill_marked(demonstration.process_marker)
 
 
+def _print_scan(report: ScanReport) -> None:
+    """Print the scan's report as part of the progress, so that there is something to read during the experiments."""
+    from raftchaos.cli.views.markup import render_markup
+    from raftchaos.cli.views.scan import scan_parts
+
+    print_note("".join(f"{render_markup(str(line), color=False)}\n" for line in scan_parts(report)))
+
+
+def _format_findings(report: ScanReport | None) -> list[str]:
+    if report is None:
+        return []
+    return [
+        f"\n[bold]The scan found: {escape(finding.title)}[/]\n{escape(finding.text)}" for finding in report.findings
+    ]
+
+
 def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
     """Return the lines and tables that summarize the demonstration."""
     failover = outcome.failover
@@ -170,6 +187,7 @@ def outcome_parts(outcome: DemoOutcome) -> list[RenderableType]:
         "[bold red]A FAULT MAY BE LEFT BEHIND.[/]" if outcome.exit_code > 1 else "[green]No fault left behind.[/]"
     )
     return [
+        *_format_findings(outcome.scan),
         _format_verdict("The shop that needs payments", outcome.first_task),
         _format_verdict("The shop that charges later, in the same experiment", outcome.task),
         *latency_part(service_summary.probes if service_summary else ()),

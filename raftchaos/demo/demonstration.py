@@ -1,8 +1,8 @@
 """The sequence of actions that `raftchaos demo` performs.
 
-The demo starts a shop and a cluster of *peers* (raftchaos servers), and runs the same experiment against two releases
-of the shop. It kills the cluster's leader during the second experiment, and finally verifies that no fault or process
-is left behind.
+The demo starts a shop and a cluster of *peers* (raftchaos servers). It scans the shop's orders service, and then runs
+the same experiment against two releases of its front service. It kills the cluster's leader during the second
+experiment, and finally verifies that no fault or process is left behind.
 
 A *task* is a submitted experiment, and a *run* is one of its steps on one peer.
 """
@@ -18,9 +18,11 @@ from typing import Any
 
 from raftchaos.client import Client
 from raftchaos.demo.failover import Failover, fail_over
+from raftchaos.demo.orders_scan import PLANTED_WEAKNESSES, scan_orders
 from raftchaos.demo.processes import PROXY_NAME, DemoProcesses
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, RevertFailed
 from raftchaos.model.api.base import ApiObject
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.state.runs import RunStatus
@@ -42,6 +44,8 @@ class DemoOutcome(ApiObject, frozen=True):
 
     problems: list[str]
     """Everything that did not go as expected. The list is empty on success."""
+    scan: ScanReport | None
+    """The scan of the orders service, or None if this machine cannot capture connections."""
     first_task: TaskView
     """The experiment on the first release of the shop, which is expected to fail."""
     task: TaskView
@@ -100,9 +104,15 @@ def demo_experiment(url: str) -> dict[str, Any]:
 class Demonstration:
     """A single execution of the demonstration. Its method `run` may only be called once."""
 
-    def __init__(self, on_message: Callable[[str], None], on_task_update: Callable[[TaskView], None]) -> None:
-        """Set the callbacks that receive progress messages and each new state of the task."""
+    def __init__(
+        self,
+        on_message: Callable[[str], None],
+        on_scan: Callable[[ScanReport], None],
+        on_task_update: Callable[[TaskView], None],
+    ) -> None:
+        """Set the callbacks that receive progress messages, the report of the scan, and each new state of the task."""
         self._on_message = on_message
+        self._on_scan = on_scan
         self._on_task_update = on_task_update
         self._latest_view: TaskView | None = None
         self._view_changed = asyncio.Event()
@@ -123,7 +133,11 @@ class Demonstration:
             processes = DemoProcesses(Path(directory))
             self.process_marker = processes.process_marker
             try:
-                first_task, task, failover, leftover_faults = await self._run_experiments(processes)
+                self._on_message("starting three peers")
+                async with await processes.start_cluster() as client:
+                    self._on_message(f"the cluster is up: {(await client.status()).leader} leads")
+                    scan = await self._run_scan(processes)
+                    first_task, task, failover, leftover_faults = await self._run_experiments(processes, client)
             except BaseExceptionGroup as group:
                 raise _first_raftchaos_error(group) from group
             finally:
@@ -139,34 +153,48 @@ class Demonstration:
             for release_description, view, expected in expected_verdicts
             if view.verdict != expected
         ]
+        if scan is not None and {finding.check for finding in scan.result.findings} != PLANTED_WEAKNESSES:
+            problems.append("the scan did not find exactly the two weaknesses of the orders service")
         if failover.fault_off_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")
         problems += [f"left behind: {leftover}" for leftover in (*leftover_faults, *leftover_processes)]
         return DemoOutcome(
-            problems, first_task, task, failover, leftover_faults, leftover_processes, time.monotonic() - started_at
+            problems,
+            scan,
+            first_task,
+            task,
+            failover,
+            leftover_faults,
+            leftover_processes,
+            time.monotonic() - started_at,
         )
 
-    async def _run_experiments(self, processes: DemoProcesses) -> tuple[TaskView, TaskView, Failover, list[str]]:
-        """Start the processes and run both experiments. Return the tasks, the failover and any leftover faults."""
-        self._on_message("starting three peers")
-        async with await processes.start_cluster() as client:
-            self._on_message(f"the cluster is up: {(await client.status()).leader} leads")
-            await processes.start_shop(client)
-            self._on_message("the shop is open, with payments behind the peers' proxies")
-            first_task = await self._run_task(client, processes.checkout_url)
-            self._on_message(
-                "a new release takes orders without payments, and charges later; the same experiment again"
-            )
-            await processes.start_front("--charge-later")
-            async with asyncio.TaskGroup() as group:
-                failover_task = group.create_task(self._kill_leader_mid_step(processes, client))
-                task = await self._run_task(client, processes.checkout_url)
-            faults = [
-                f"the fault {fault.run or fault.fault} at {name}"
-                for name, peer in processes.peers.items()
-                for fault in await client.active_faults(peer=peer.listen)
-            ]
-            return first_task, task, failover_task.result(), faults
+    async def _run_scan(self, processes: DemoProcesses) -> ScanReport | None:
+        await processes.start_payments()
+        peer = next(iter(processes.peers.values()))
+        report = await scan_orders(peer.listen, processes.payments_address, self._on_message)
+        if report is not None:
+            self._on_scan(report)
+        return report
+
+    async def _run_experiments(
+        self, processes: DemoProcesses, client: Client
+    ) -> tuple[TaskView, TaskView, Failover, list[str]]:
+        """Start the shop and run both experiments. Return the tasks, the failover and any leftover faults."""
+        await processes.start_shop(client)
+        self._on_message("the shop is open, with payments behind the peers' proxies")
+        first_task = await self._run_task(client, processes.checkout_url)
+        self._on_message("a new release takes orders without payments, and charges later; the same experiment again")
+        await processes.start_front("--charge-later")
+        async with asyncio.TaskGroup() as group:
+            failover_task = group.create_task(self._kill_leader_mid_step(processes, client))
+            task = await self._run_task(client, processes.checkout_url)
+        faults = [
+            f"the fault {fault.run or fault.fault} at {name}"
+            for name, peer in processes.peers.items()
+            for fault in await client.active_faults(peer=peer.listen)
+        ]
+        return first_task, task, failover_task.result(), faults
 
     async def _run_task(self, client: Client, url: str) -> TaskView:
         """Submit the experiment and wait until it ends."""

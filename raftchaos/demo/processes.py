@@ -31,6 +31,7 @@ class DemoProcesses:
         self.peers: dict[str, PeerProcess] = {}
         self.proxy_addresses: dict[str, str] = {}
         """The address of each peer's proxy, by peer name."""
+        self.payments_address = ""
         self.checkout_url = ""
         """The URL at which customers check out."""
         self._front: LoggedProcess | None = None
@@ -59,22 +60,25 @@ class DemoProcesses:
                 group.create_task(peer.wait_ready())
         return Client([peer.listen for peer in self.peers.values()])
 
+    async def start_payments(self) -> None:
+        """Start the payments service."""
+        self.payments_address = f"127.0.0.1:{free_port()}"
+        database = str(self.directory / "shop.sqlite")
+        child = self._add_child(
+            "payments", *SHOP_COMMAND, "payments", "--port", _port(self.payments_address), "--database", database
+        )
+        await child.start()
+        await child.wait_until_responding(self.payments_address, "/healthz")
+
     async def start_shop(self, client: Client, rate: float = 60.0) -> None:
-        """Start the payments service, a proxy for it on each peer, the front service, and the customers.
+        """Start a proxy for the running payments service on each peer, the front service, and the customers.
 
         Args:
             rate: The customers' checkouts per second.
         """
-        payments_address = f"127.0.0.1:{free_port()}"
         self.checkout_url = f"http://127.0.0.1:{free_port()}/checkout"
-        database = str(self.directory / "shop.sqlite")
-        child = self._add_child(
-            "payments", *SHOP_COMMAND, "payments", "--port", _port(payments_address), "--database", database
-        )
-        await child.start()
-        await child.wait_until_responding(payments_address, "/healthz")
         for name, peer in self.peers.items():
-            proxy = await client.add_proxy(PROXY_NAME, "127.0.0.1:0", payments_address, peer=peer.listen)
+            proxy = await client.add_proxy(PROXY_NAME, "127.0.0.1:0", self.payments_address, peer=peer.listen)
             self.proxy_addresses[name] = proxy.listen
         await wait_until_registered(client, PEER_NAMES, PROXY_NAME)
         await self.start_front()

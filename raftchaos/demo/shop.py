@@ -1,8 +1,9 @@
 """A small working shop that serves as a target for faults.
 
-The shop has two services, and the first command-line argument (the *role*) selects which one a process runs. The
+The shop has three services, and the first command-line argument (the *role*) selects which one a process runs. The
 `front` service serves `/checkout`. It calls the `payments` service over HTTP with a timeout, and retries once, using
-the next address given in `--payments`. The payments service looks up prices in a SQLite database.
+the next address given in `--payments`. The payments service looks up prices in a SQLite database. The `orders`
+service serves `POST /orders`, and has two common weaknesses for a scan to find.
 
     python -m raftchaos.demo.shop payments --port 9001 --database shop.sqlite
     python -m raftchaos.demo.shop front --port 9000 --payments 127.0.0.1:9101,127.0.0.1:9102
@@ -18,6 +19,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import itertools
 import socket
 import sqlite3
@@ -55,6 +57,7 @@ def payments_app(database_path: Path) -> web.Application:
     """Return the payments service, whose `GET /charge?item=N` returns the item's price, or 404 if it is unknown.
 
     `/price` and `/stock` behave the same way, so this service can stand in for any dependency of the front service.
+    So does `POST /charges`, which the orders service calls.
     """
     app = web.Application()
 
@@ -78,6 +81,7 @@ def payments_app(database_path: Path) -> web.Application:
     app.cleanup_ctx.append(lifetime)
     app.add_routes(
         [
+            web.post("/charges", charge),
             *(web.get(path, charge) for path in ("/charge", "/price", "/stock")),
             web.get("/healthz", _handle_health_check),
         ]
@@ -139,6 +143,27 @@ def front_app(
     return app
 
 
+def orders_app(payments: str) -> web.Application:
+    """Return the orders service, whose `POST /orders` charges the customer at the payments service with this address.
+
+    It is careless on purpose. It sets no timeout, and it repeats a failed charge without an idempotency key.
+    """
+
+    async def place_order(_: web.Request) -> web.Response:
+        async with http_session(timeout=ClientTimeout(total=None)) as session:
+            for _attempt in range(PAYMENT_ATTEMPTS):
+                with contextlib.suppress(ClientError):
+                    async with session.post(f"{HTTP_PREFIX}{payments}/charges", json={"item": 7}) as response:
+                        if response.status == 200:
+                            return web.json_response({"paid": await response.json()}, status=201)
+                        break
+        return web.json_response({"error": "payments did not work"}, status=503)
+
+    app = web.Application()
+    app.add_routes([web.post("/orders", place_order), web.get("/healthz", _handle_health_check)])
+    return app
+
+
 async def _call_dependency(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
     """Query each address in turn about the request's item, until one succeeds.
 
@@ -170,9 +195,11 @@ async def _handle_health_check(request: web.Request) -> web.Response:
 def main(argv: Sequence[str] | None = None) -> None:
     """Serve the role that the command line selects, on loopback, until the process is stopped."""
     parser = argparse.ArgumentParser(prog="raftchaos.demo.shop", description=__doc__.splitlines()[0])
-    parser.add_argument("role", choices=["front", "payments"])
+    parser.add_argument("role", choices=["front", "orders", "payments"])
     parser.add_argument("--port", type=int, required=True)
-    parser.add_argument("--payments", default="", help="HOST:PORT[,…], or https://HOST:PORT (front)")
+    parser.add_argument(
+        "--payments", default="", help="HOST:PORT[,…], or https://HOST:PORT (front); HOST:PORT (orders)"
+    )
     parser.add_argument("--charge-later", action="store_true", help="take orders without payments (front)")
     parser.add_argument("--database", type=Path, help="SQLite file (payments)")
     parser.add_argument(
@@ -192,9 +219,11 @@ def main(argv: Sequence[str] | None = None) -> None:
             ssl_context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
             ssl_context.load_cert_chain(arguments.https)
             hosts.add(socket.gethostbyname(host_name))
+    elif not arguments.payments:
+        parser.error(f"{arguments.role} needs --payments")
+    elif arguments.role == "orders":
+        app = orders_app(arguments.payments)
     else:
-        if not arguments.payments:
-            parser.error("front needs --payments")
         app = front_app(arguments.payments.split(","), charge_later=arguments.charge_later)
     web.run_app(
         app,

@@ -87,8 +87,8 @@ def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
 
 def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
     """Follow the README's section about the user's own service, without starting a peer explicitly."""
-    activate, init, start, slow = shell_commands(page_section(README, "Your own service"))
-    assert activate == "source .venv/bin/activate"
+    assert shell_commands(page_section(README, "Scan your own service"))[0] == "source .venv/bin/activate"
+    init, start, slow = shell_commands(page_section(README, "Experiments"))
     terminal.environment.pop("RAFTCHAOS_PEER")
     terminal.environment["XDG_CONFIG_HOME"] = str(folder / "config")
     port = free_port()

@@ -79,6 +79,7 @@ async def main() -> None:
         demo = DemoProcesses(Path(folder))
         try:
             client = await demo.start_cluster()
+            await demo.start_payments()
             await demo.start_shop(client, 40)
             await asyncio.sleep(20)  # Record some undisturbed traffic before the experiment.
             peers = ",".join(peer.listen for peer in demo.peers.values())

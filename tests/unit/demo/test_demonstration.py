@@ -19,6 +19,7 @@ NODES = ("node-1", "node-2", "node-3")
 def outcome(**overrides: Any) -> DemoOutcome:
     fields: dict[str, Any] = {
         "problems": [],
+        "scan": None,
         "first_task": task(verdict="failed"),
         "task": task(verdict="passed"),
         "failover": Failover("node-1", "node-2", 0.05, 0.03, 1.5),
