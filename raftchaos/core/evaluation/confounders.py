@@ -25,6 +25,7 @@ from raftchaos import limits
 from raftchaos.core.evaluation.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
+from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.model.explore.findings import Exploration
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
@@ -38,6 +39,7 @@ from raftchaos.model.reasons.steady_state import (
 )
 from raftchaos.model.state.nodes import NodeIncident
 from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER, Run, RunStatus
+from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, unpack
 
@@ -180,6 +182,7 @@ class _FinishedTaskFields(Struct, rename="camel"):
 
 def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
     """Yield a confounder if faults that could reach the task's service were active in the period or shortly before."""
+    period_start_ms = since_ms
     since_ms -= _AFTEREFFECT_MS
     unreverted_tasks = {run.id.task for run in state.unreverted_runs.values()}
     task_ids = unreverted_tasks | {
@@ -191,6 +194,9 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
             break
         # An exploration normally searches for harmful faults, but with `look_only` it only observes traffic.
         if finished.exploration and finished.exploration.look_only:
+            continue
+        # A scan waits for the service to recover from each of its faults, so one that has completed leaves no effects.
+        if finished.ended_ms < period_start_ms and _is_completed_scan(unpack(data, FinishedTask)):
             continue
         if (
             finished.services
@@ -208,6 +214,10 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
     visible_ids = [task_id for task_id, namespace in namespace_by_task.items() if own_namespace in ("", namespace)]
     if namespace_by_task:
         yield OtherTasksActive(replace(NameSample.from_names(visible_ids), total=len(namespace_by_task)))
+
+
+def _is_completed_scan(finished: FinishedTask) -> bool:
+    return finished.is_scan and finished.status is TaskStatus.COMPLETED
 
 
 def _namespaces_of(state: ClusterState, task_id: str) -> tuple[str, tuple[str, ...]]:

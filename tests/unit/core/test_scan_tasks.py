@@ -8,11 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.api.handlers.scans import scan_experiment
+from raftchaos.core.evaluation.confounders import find_confounder
 from raftchaos.core.fsm import commands
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.api.scans import ScanBody
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.reasons.scan import ScanClientLost
+from raftchaos.model.reasons.steady_state import OtherTasksActive
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.state.runs import RunStatus
@@ -122,6 +124,21 @@ def test_an_experiment_on_the_same_proxy_waits_for_the_scan() -> None:
     assert cluster.do(commands.FinishScan("s", CLEAN), by="ann")["ok"]
     cluster.pass_time(2)
     assert cluster.run_statuses("t") == [RunStatus.ACTIVE]
+
+
+@pytest.mark.parametrize(
+    ("ending", "is_confounder"), [(commands.FinishScan("s", CLEAN), False), (commands.CancelTask("s"), True)]
+)
+def test_only_an_interrupted_scan_may_explain_a_failure_just_after_it(
+    ending: commands.Command, is_confounder: bool
+) -> None:
+    cluster = ScanCluster().begin_scan()
+    assert cluster.do(ending, by="ann")["ok"]
+    cluster.settle()
+    cluster.must(commands.SubmitTask("t", orchestration()))
+    failed_at_ms = cluster.result("s").ended_ms + 2000
+    confounder = find_confounder(cluster.state, cluster.state.tasks["t"], (), failed_at_ms, failed_at_ms + 1000)
+    assert isinstance(confounder, OtherTasksActive) == is_confounder
 
 
 def test_a_scan_does_not_start_on_a_proxy_that_has_a_fault() -> None:
