@@ -166,3 +166,18 @@ def test_a_running_application_is_scanned_through_a_configured_proxy(project: Pr
     assert (project.folder / "scan.xml").exists()
     task = json.loads(project.type(f"raftchaos task show {report['taskId']} --peer {project.peer_address} -o json"))
     assert task["verdict"] == "passed"
+
+
+def test_without_capture_the_configured_proxies_are_the_targets(project: Project, running_peer: PeerProcess) -> None:
+    peer = f"--peer=127.0.0.1:{running_peer.api}"
+    proxy_port = free_port()
+    upstream = f"127.0.0.1:{project.dependency_port}"
+    running_peer.post("/api/v1/proxies", {"name": "users", "listen": f"127.0.0.1:{proxy_port}", "upstream": upstream})
+    try:
+        # The service does not call the proxy, so capture would not list it. A captured program cannot capture.
+        scan = f"raftchaos scan {peer} -o json --dry-run --url {project.origin}/health -- {' '.join(project.service)}"
+        plan = json.loads(project.type(f"raftchaos exec {peer} -- {scan}"))
+    finally:
+        running_peer.delete("/api/v1/proxies/users")
+    assert plan["targets"] == {"users": upstream}
+    assert not project.processes()
