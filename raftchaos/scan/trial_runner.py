@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.core.scan.checks.isolation import CONCURRENT_REQUESTS, bystander_timeout
+from raftchaos.core.scan.faults import brief_delay
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.trials import Observation, Procedure, Recovery, Stage, Trial
 from raftchaos.model.scan.trials import TrialFault
@@ -35,11 +36,16 @@ class TrialRunner:
         self._tracer = tracer
         self._health = health
         self._knowledge = knowledge
+        self._filled_pools: set[str] = set()
+        """The dependencies that have had an outage while their connection pools were full."""
 
     async def run(self, trial: Trial, grace_seconds: float = 0.0) -> Observation:
         """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).observations[trial.key]
+        # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
+        if trial.stage is Stage.OUTAGE and (grace_seconds or trial.dependency not in self._filled_pools):
+            await self._fill_pool(trial)
         await self._begin([trial])
         if trial.procedure is Procedure.SATURATE:
             observation = await self._saturate(trial)
@@ -77,6 +83,25 @@ class TrialRunner:
             if trial.faults:
                 self._health.note_faults(trial)
 
+    async def _fill_pool(self, trial: Trial) -> None:
+        """Send the request many times at once, so that the service has idle connections for an outage to break.
+
+        Requests that are sent one at a time keep only one connection open, which hides a pool that never checks them.
+        """
+        profile = self._knowledge.profiles[trial.request]
+        if not profile.is_concurrent:
+            return
+        await self._health.ensure([trial.request])
+        timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        await self._tracer.inject([brief_delay(trial.dependency, CONCURRENT_REQUESTS)])
+        async with Sends(self._tracer) as sends:
+            burst = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            await sends.wait(burst, math.inf)
+        await self._tracer.revert_all()
+        # The burst may have run into a rate limit, so the request has to succeed again before its trial.
+        self._health.note_faults(trial)
+        self._filled_pools.add(trial.dependency)
+
     async def _recover(self, observation: Observation) -> Recovery:
         trial = observation.trial
         is_slow = not self._knowledge.profiles[trial.request].is_concurrent
@@ -102,7 +127,7 @@ class TrialRunner:
         await self._tracer.watch(grace_seconds)
         took_effect = self._took_effect(trial, faults, send.sent_at)
         calls = profile.own_calls(self._tracer.calls_since(send.sent_at), self._knowledge.background)
-        return Observation(trial, response.outcome, response.seconds, took_effect, calls)
+        return Observation(trial, response.outcome, response.seconds, took_effect, calls, send.sent_at)
 
     def _took_effect(self, trial: Trial, faults: Sequence[TrialFault], sent_at: float) -> bool:
         if trial.stage is Stage.OUTAGE:

@@ -17,6 +17,8 @@ _SAMPLE_SIZE: Final = 3
 """The number of calls to a database that stand for all. Its timeouts and retries are settings of the client."""
 _HTTP_SAMPLE_SIZE: Final = 8
 """The same for HTTP, where each call often has its own timeout and its own retries."""
+_OVERLAP_DELAY_MS: Final = 30
+"""It is longer than a service takes to accept a dozen requests, and shorter than the usual timeouts of caches."""
 _ERROR_REPLIES: Final[dict[CallProtocol, tuple[str, dict[str, Any]]]] = {
     CallProtocol.HTTP: ("http_error", {"statusCode": 503}),
     CallProtocol.GRPC: ("grpc", {"status": "UNAVAILABLE"}),
@@ -91,6 +93,11 @@ def half_open(profile: RequestProfile, dependency: str) -> Trial:
     """Return the trial in which the open connections to a dependency go silent, while new ones work."""
     fault = TrialFault("half_open", dependency, "half_open")
     return Trial(profile.name, dependency, (fault,), Stage.SLOW, procedure=Procedure.KEEP_SENDING)
+
+
+def brief_delay(dependency: str, calls: int) -> TrialFault:
+    """Return a fault that delays the next calls just enough for those of concurrent requests to overlap."""
+    return TrialFault("latency", dependency, "latency", {"latencyMs": _OVERLAP_DELAY_MS, "call": {"count": calls}})
 
 
 def hang(profile: RequestProfile, dependency: str) -> Trial:

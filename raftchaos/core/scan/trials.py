@@ -116,6 +116,8 @@ class Observation:
     """Whether the faults affected what they were meant for, and not only background traffic."""
     calls: tuple[Call, ...] = ()
     """The request's calls, in order. It is empty if requests overlapped, because calls cannot be attributed then."""
+    sent_at: float = 0.0
+    """When the request was sent, on the clock of `calls`."""
     bystanders: tuple[Response, ...] = ()
     recovery: Recovery = Recovery()
     failed_sends: int = 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 import pytest
 
 from raftchaos.core.scan import faults
@@ -304,6 +306,13 @@ def test_latency_amplification(pause, seconds, is_amplified):
         latency_amplification, request, trial, seconds=seconds, calls=in_sequence([QUERY] * 45, pause, 0.02)
     )
     assert (result and result.calls) == (45 if is_amplified else None)
+
+
+def test_latency_amplification_is_found_although_the_service_was_slow_while_it_was_learned():
+    request = dataclasses.replace(profile("GET /catalog", [QUERY] * 45), seconds=0.8)
+    (trial,) = planned(latency_amplification, request)
+    result = evidence(latency_amplification, request, trial, seconds=1.0, calls=in_sequence([QUERY] * 45, 0.0, 0.02))
+    assert (result.calls, result.normal_seconds) == (45, pytest.approx(0.1))
 
 
 def test_a_few_queries_are_not_slowed():

@@ -198,6 +198,27 @@ async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(depe
     assert fingerprints(result) == {"recovery:a:half_open"}
 
 
+async def test_a_pool_that_only_concurrent_requests_fill_is_found_to_keep_broken_connections(
+    dependencies: Dependencies,
+) -> None:
+    pool_size = 4
+    idle_connections: list[bool] = []  # Each entry says whether the connection still works.
+
+    async def cart() -> int:
+        if any(fault.type == "reset_peer" and not fault.parameters.get("call") for fault in dependencies.faults):
+            idle_connections[:] = [False] * len(idle_connections)
+        is_connected = idle_connections.pop() if idle_connections else True
+        if not is_connected or not await dependencies.call("a"):
+            return 503
+        if len(idle_connections) < pool_size:
+            idle_connections.append(True)
+        return 200
+
+    result = await Scanner(dependencies, [Endpoint("GET /cart", cart)], settings=SETTINGS).run()
+
+    assert fingerprints(result) == {"recovery:a:later_requests_failed"}
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await Scanner(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()

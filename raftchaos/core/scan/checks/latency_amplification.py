@@ -25,8 +25,6 @@ _MIN_SEQUENTIAL_CALLS: Final = 20
 """The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""
 _ADDED_LATENCY_SECONDS: Final = 0.02
 """The round-trip time to a database in a neighboring region, or to a busy one."""
-_MIN_SHARE_OF_DELAY: Final = 0.75
-"""The share of the summed delays by which the response must be later. Calls after the response do not delay it."""
 
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
@@ -41,11 +39,15 @@ def judge(observation: Observation, profile: RequestProfile, knowledge: Knowledg
     if not trial.has_fault("latency"):
         return None
     calls = [call for call in observation.calls if call.proxy == trial.dependency and profile.distinct_call(call)]
-    length = _longest_sequence(calls)
-    added_seconds = observation.seconds - profile.seconds
-    if length < _MIN_SEQUENTIAL_CALLS or added_seconds < _MIN_SHARE_OF_DELAY * length * _ADDED_LATENCY_SECONDS:
+    # Calls after the response do not delay it.
+    responded_at = observation.sent_at + observation.seconds
+    length = _longest_sequence(call for call in calls if call.started_at < responded_at)
+    if length < _MIN_SEQUENTIAL_CALLS:
         return None
-    evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, profile.seconds, observation.seconds)
+    # The learned time can be much too long, because it was measured while the service was still warming up.
+    seconds_without_delay = max(observation.seconds - length * _ADDED_LATENCY_SECONDS, 0.0)
+    normal_seconds = min(profile.seconds, seconds_without_delay)
+    evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, normal_seconds, observation.seconds)
     return Weakness(Severity.LOW, evidence, profile.name)
 
 
