@@ -10,7 +10,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test test-system applications applications-scan applications-ci verdicts weak-spots test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test test-system applications applications-scan applications-ci verdicts weak-spots scans test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -22,6 +22,7 @@ help:
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
+	@echo "make scans        scan three sample shops with planted weaknesses once, and their repaired versions ten times each"
 	@echo "make test-pods    test faults in the pods of a real Kubernetes cluster (seven minutes; needs an otherwise idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"
 	@echo "make docs         build the documentation site in build/docs; a broken link is an error"
@@ -83,6 +84,11 @@ weak-spots: $(READY)
 	$(BIN)/python -m tests.system.weak_spots sound careless
 	$(BIN)/python -m tests.system.weak_spots weak --times 20
 
+# tests/support/services/sample_shops describes the shops. A scan of a repaired shop must report nothing.
+scans: $(READY)
+	$(BIN)/python -m tests.system.scan weak --jobs $(or $(JOBS),3)
+	$(BIN)/python -m tests.system.scan repaired --times 10 --jobs $(or $(JOBS),3)
+
 # tests/support/real_kubernetes/pod_cluster.py describes which Kubernetes cluster these tests use.
 test-pods: $(READY)
 	$(PYTEST) -v --timeout 600 -p no:cacheprovider tests/system/kubernetes/pods
@@ -134,6 +140,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/followers.py
 	$(BIN)/python benchmarks/proxy.py
 	$(BIN)/python benchmarks/rest.py
+	$(BIN)/python benchmarks/scan.py
 	$(BIN)/python benchmarks/scrape.py
 	$(BIN)/python benchmarks/verdicts.py
 

@@ -2,5 +2,5 @@
 
 The shops use Redis, PostgreSQL and a payments API through real client libraries. They read the ports from `PORT`,
 `REDIS_PORT`, `POSTGRES_PORT` and `PAYMENTS_PORT`, and `REPAIRED=1` repairs all weaknesses. `catalog` lists their
-requests and weaknesses, and `deployment` starts them.
+requests and weaknesses, `deployment` starts them, and `scans` scans them.
 """

@@ -23,6 +23,7 @@ from redis import Redis
 
 from raftchaos.subprocesses.local_peer import free_port
 from tests.applications.installation import install_from_npm, install_java_program
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.real_servers import postgres, redis
 from tests.support.services.sample_shops.catalog import PAYMENTS, POSTGRESQL, REDIS, SHOPS
 from tests.support.services.sample_shops.payments import payments_api
@@ -31,6 +32,7 @@ SOURCES = Path(__file__).parent
 JARS = tuple(Path("/usr/share/java", f"{name}.jar") for name in ("postgresql", "HikariCP", "slf4j-api", "slf4j-nop"))
 """The libraries of the Java shop, from Debian's packages libpostgresql-jdbc-java and libhikaricp-java."""
 
+_START_SECONDS = 60
 _PORT_VARIABLES = {REDIS: "REDIS_PORT", POSTGRESQL: "POSTGRES_PORT", PAYMENTS: "PAYMENTS_PORT"}
 _SCHEMA = """
     CREATE TABLE products AS SELECT id, 'product ' || id AS name FROM generate_series(1, 40) AS id;
@@ -48,16 +50,19 @@ _SCHEMA = """
 def running_dependencies(folder: Path) -> Iterator[dict[str, int]]:
     """Run Redis, PostgreSQL and the payments API with the shops' data, and yield their ports by name."""
     with redis(folder) as redis_port, postgres() as postgres_port, payments_api() as payments:
-        with psycopg.connect(host="127.0.0.1", port=postgres_port, user="shop", dbname="postgres") as database:
+        with wait_until(lambda: _connect(postgres_port), _START_SECONDS, "PostgreSQL accepts logins") as database:
             database.execute(_SCHEMA)
         with Redis("127.0.0.1", redis_port) as sessions:
             sessions.set("session:valid", "Ada")
         yield {REDIS: redis_port, POSTGRESQL: postgres_port, PAYMENTS: payments.server_port}
 
 
-def port_variables(dependency_ports: Mapping[str, int]) -> list[str]:
-    """Return the assignments, as arguments for `env`, that tell a sample where its dependencies are."""
-    return [f"{_PORT_VARIABLES[name]}={port}" for name, port in dependency_ports.items()]
+def _connect(port: int) -> psycopg.Connection | None:
+    """Connect to PostgreSQL, or return None if it already listens but is still starting."""
+    try:
+        return psycopg.connect(host="127.0.0.1", port=port, user="shop", dbname="postgres")
+    except psycopg.OperationalError:
+        return None
 
 
 @dataclass(frozen=True)
@@ -75,7 +80,8 @@ class ShopCommand:
 def shop_command(language: str, dependency_ports: Mapping[str, int], *, repaired: bool) -> ShopCommand:
     """Return the command that starts a shop on a free port. The first call installs or compiles what the shop needs."""
     port = free_port()
-    variables = [f"PORT={port}", f"REPAIRED={int(repaired)}", *port_variables(dependency_ports)]
+    variables = [f"PORT={port}", f"REPAIRED={int(repaired)}"]
+    variables += [f"{_PORT_VARIABLES[name]}={number}" for name, number in dependency_ports.items()]
     if language == "python":
         program = [sys.executable, str(SOURCES / "python_shop.py")]
     elif language == "node":

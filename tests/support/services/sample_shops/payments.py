@@ -1,29 +1,26 @@
-"""The payments API of the sample shops. It stores no charge twice if the requests have the same `Idempotency-Key`."""
+"""The payments API of the sample shops. It accepts every request."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 import threading
-import uuid
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class PaymentsServer(ThreadingHTTPServer):
-    """A server that answers every GET, and records every POST."""
+    """A server on a free loopback port."""
 
     request_queue_size = 256
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.payments: set[str] = set()
 
 
 class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
-    server: PaymentsServer
 
     def handle(self) -> None:
         with contextlib.suppress(ConnectionError):  # Faults reset connections.
@@ -34,7 +31,6 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.payments.add(self.headers.get("Idempotency-Key") or str(uuid.uuid4()))
         self._respond(201)
 
     def _respond(self, status: int) -> None:

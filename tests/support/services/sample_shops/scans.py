@@ -1,0 +1,97 @@
+"""Run `raftchaos scan` on a sample shop, and compare its findings with the planted weaknesses."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import msgspec
+
+from raftchaos.model.api.scan_report import ScanReport
+from raftchaos.model.scan.results import Finding, NotReachedReason, ScanResult
+from tests.support.processes.cluster_driver import Cluster, PeerProcess
+from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, SampleShop, Weakness
+from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
+
+_MAX_SCAN_SECONDS = 240  # This is below the limit of a test, so that a failure shows the scan's output.
+_STOP_SECONDS = 20
+_EXIT_PASSED = 0
+_EXIT_FINDINGS = 1
+_REQUEST_NOT_SCANNED = (NotReachedReason.REQUEST_FAILS, NotReachedReason.SERVICE_DOWN)
+
+
+@contextlib.contextmanager
+def running_peer(folder: Path, proxies: Sequence[dict[str, str]] = ()) -> Iterator[PeerProcess]:
+    """Run a single peer on free ports."""
+    cluster = Cluster(folder)
+    try:
+        yield cluster.start(1, lambda name: list(proxies))["node-1"]
+    finally:
+        cluster.end()
+
+
+def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None = SCAN_TIMEOUT_SECONDS) -> ScanResult:
+    """Run `raftchaos scan` in the peer's folder, and assert that it completes with the exit code of its findings.
+
+    Args:
+        peer: The peer that injects the faults.
+        arguments: The options, optionally followed by `--` and a command.
+        timeout_seconds: The scan's `--timeout`, or None for its default.
+    """
+    command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}", "--output=json"]
+    if timeout_seconds is not None:
+        command.append(f"--timeout={timeout_seconds}s")
+    report_file = peer.root / "scan.json"
+    log_file = peer.root / "scan.log"
+    # The options of the enclosing test run, such as its retries, must not reach a scanned test command.
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+    with report_file.open("wb") as report, log_file.open("wb") as log:
+        process = subprocess.Popen([*command, *arguments], stdout=report, stderr=log, cwd=peer.root, env=environment)
+    try:
+        exit_code = process.wait(_MAX_SCAN_SECONDS)
+    finally:
+        process.send_signal(signal.SIGTERM)
+        process.wait(_STOP_SECONDS)
+    assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS), f"exit code {exit_code}\n{log_file.read_text()}"
+    assert report_file.stat().st_size, log_file.read_text()
+    result = msgspec.json.decode(report_file.read_bytes(), type=ScanReport).result
+    assert result.is_complete, result.stopped_by
+    assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
+    return result
+
+
+def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool) -> ScanResult:
+    """Scan all requests of a shop, with its own dependencies and peer. The scan starts the shop."""
+    with running_dependencies(folder) as ports, running_peer(folder) as peer:
+        command = shop_command(shop.language, ports, repaired=repaired)
+        return run_scan(peer, "--allow-writes", *command.url_options(shop.requests), "--", *command.arguments)
+
+
+def find_mistakes(result: ScanResult, weaknesses: Sequence[Weakness]) -> list[str]:
+    """Describe each weakness that a scan missed, each false finding, and each request that it could not scan."""
+    # The name of a captured HTTP dependency contains its port, so the protocol identifies a dependency here.
+    dependencies = {
+        dependency.name: PAYMENTS if dependency.protocol == "http" else dependency.protocol
+        for dependency in result.dependencies
+    }
+
+    def matches(finding: Finding, weakness: Weakness) -> bool:
+        return (
+            finding.check == weakness.check
+            and dependencies[finding.dependency] in weakness.dependencies
+            and (weakness.request is None or finding.requests == (weakness.request,))
+        )
+
+    missed = [weakness for weakness in weaknesses if not any(matches(finding, weakness) for finding in result.findings)]
+    false = [finding for finding in result.findings if not any(matches(finding, weakness) for weakness in weaknesses)]
+    unscanned = [entry for entry in result.not_reached if entry.reason in _REQUEST_NOT_SCANNED]
+    return [
+        *(f"missed: {weakness}" for weakness in missed),
+        *(f"false: {finding}" for finding in false),
+        *(f"not scanned: {entry}" for entry in unscanned),
+    ]

@@ -1,0 +1,113 @@
+"""Acceptance tests of `raftchaos scan`: it reports the planted weaknesses of the sample shops, and nothing else."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from raftchaos.model.scan.results import CheckName, Need, ScanResult
+from raftchaos.subprocesses.local_peer import free_port
+from tests.support.services.real_servers import running_server
+from tests.support.services.sample_shops.catalog import (
+    PAYMENTS,
+    POSTGRESQL,
+    PYTHON_SHOP,
+    REDIS,
+    SHOPS,
+    SampleShop,
+    Weakness,
+)
+from tests.support.services.sample_shops.deployment import JARS, SOURCES, running_dependencies, shop_command
+from tests.support.services.sample_shops.payments import payments_api
+from tests.support.services.sample_shops.scans import find_mistakes, run_scan, running_peer, scan_shop
+
+ScanAllShops = Callable[..., dict[SampleShop, ScanResult]]
+
+CHECKS_THAT_MAY_NEED_NO_TRIAL = (CheckName.DUPLICATE_WRITE, CheckName.LATENCY_AMPLIFICATION)
+"""An idempotent write cannot be duplicated, and a request with few calls cannot amplify latency."""
+
+
+@pytest.fixture
+def scan_all_shops(tmp_path: Path, require: Callable[[bool, str], None]) -> ScanAllShops:
+    """Provide a function that scans the shops side by side, since a scan mostly waits."""
+    require(shutil.which("npm") is not None, "npm (install the package npm)")
+    require(shutil.which("javac") is not None, "javac (install the package default-jdk-headless)")
+    require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")
+
+    def scan_all(*, repaired: bool) -> dict[SampleShop, ScanResult]:
+        scans = {}
+        with ThreadPoolExecutor(len(SHOPS)) as pool:
+            for language, shop in SHOPS.items():
+                folder = tmp_path / language
+                folder.mkdir()
+                scans[shop] = pool.submit(scan_shop, folder, shop, repaired=repaired)
+        return {shop: scan.result() for shop, scan in scans.items()}
+
+    return scan_all
+
+
+@pytest.mark.timeout(300)  # The first run also installs the libraries of the shops.
+def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShops) -> None:
+    mistakes = [
+        f"{shop.language}: {mistake}"
+        for shop, result in scan_all_shops(repaired=False).items()
+        for mistake in find_mistakes(result, shop.weaknesses)
+    ]
+    assert not mistakes, "\n".join(mistakes)
+
+
+@pytest.mark.timeout(300)
+def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops) -> None:
+    for shop, result in scan_all_shops(repaired=True).items():
+        assert find_mistakes(result, ()) == [], shop.language
+        # The absence of findings counts only if the scan has tried the checks that the weak version fails.
+        expected = {
+            (weakness.check, weakness.request)
+            for weakness in shop.weaknesses
+            if weakness.request and weakness.check not in CHECKS_THAT_MAY_NEED_NO_TRIAL
+        }
+        assert expected <= {(entry.check, entry.request) for entry in result.passed}, shop.language
+
+
+def test_a_test_command_is_scanned(tmp_path: Path) -> None:
+    suite = shutil.copy(SOURCES / "checkout_suite.py", tmp_path / "test_checkout.py")
+    with payments_api() as payments, running_peer(tmp_path) as peer:
+        variables = ["PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", f"PAYMENTS_PORT={payments.server_port}"]
+        result = run_scan(peer, "--", "env", *variables, sys.executable, "-m", "pytest", "-q", "--tb=no", str(suite))
+
+    weaknesses = (
+        Weakness("timeout", None, (PAYMENTS,), "http.client has no timeout"),
+        Weakness("duplicate_write", None, (PAYMENTS,), "a POST is retried without an idempotency key"),
+    )
+    mistakes = find_mistakes(result, weaknesses)
+    assert not mistakes, "\n".join(mistakes)
+
+
+def test_a_running_service_is_scanned_through_configured_proxies(tmp_path: Path) -> None:
+    requests = ("GET /product", "GET /account", "POST /checkout")
+    with running_dependencies(tmp_path) as ports:
+        proxy_ports = {name: free_port() for name in ports}
+        proxies = [
+            {"name": name, "listen": f"127.0.0.1:{proxy_ports[name]}", "upstream": f"127.0.0.1:{port}"}
+            for name, port in ports.items()
+        ]
+        shop = shop_command("python", proxy_ports, repaired=False)
+        with running_peer(tmp_path, proxies) as peer, running_server(tmp_path, shop.port, *shop.arguments):
+            result = run_scan(peer, "--allow-writes", *shop.url_options(requests))
+
+    mistakes = find_mistakes(result, [weakness for weakness in PYTHON_SHOP.weaknesses if weakness.request in requests])
+    assert not mistakes, "\n".join(mistakes)
+    assert needs_of(result, "GET /product")[REDIS] == Need.OPTIONAL
+    assert needs_of(result, "GET /account") == {REDIS: Need.UNUSED, POSTGRESQL: Need.REQUIRED, PAYMENTS: Need.UNUSED}
+    assert needs_of(result, "POST /checkout") == {REDIS: Need.UNUSED, POSTGRESQL: Need.UNUSED, PAYMENTS: Need.REQUIRED}
+
+
+def needs_of(result: ScanResult, request_name: str) -> dict[str, Need]:
+    """Return a request's row of the matrix."""
+    (request,) = (request for request in result.requests if request.name == request_name)
+    return {cell.dependency: cell.need for cell in request.needs}
