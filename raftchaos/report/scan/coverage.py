@@ -17,7 +17,7 @@ from raftchaos.model.scan.results import (
     UntouchedDestination,
 )
 from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
-from raftchaos.report.scan.findings import check_label, describe_outcome, without_backticks
+from raftchaos.report.scan.findings import check_label, describe_outcome, request_label, without_backticks
 from raftchaos.report.text import as_sentence, format_names
 
 _NEED_LABELS: Final = {
@@ -58,7 +58,7 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
         cells = (_matrix_cell(needs.get(name, DependencyNeed(name, Need.NOT_TRIED))) for name in dependencies)
         rows.append(MatrixRow(request.name, tuple(cells)))
     notes = (
-        f"{request.name} fails when {' and '.join(combination)} are down together."
+        f"{request_label(request.name)} fails when {' and '.join(combination)} are down together."
         for request in result.requests
         for combination in request.failing_combinations
     )
@@ -99,7 +99,7 @@ def describe_not_reached(result: ScanResult) -> tuple[str, ...]:
 def _scope(parts: Sequence[NotReached]) -> str:
     """Return the checks, requests and dependencies of some parts, such as "Timeout for GET /cart at redis"."""
     checks: list[CheckName] = list(dict.fromkeys(part.check for part in parts if part.check))
-    requests = _distinct_names(part.request for part in parts)
+    requests = _distinct_names(request_label(part.request) for part in parts if part.request)
     dependencies = _distinct_names(part.dependency for part in parts)
     calls = _distinct_names(call for part in parts for call in part.calls)
     scope = " at ".join(names for names in (requests, dependencies) if names)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from http import HTTPStatus
 from typing import Final, assert_never
 
@@ -30,6 +31,7 @@ _PAST_FAULTS: Final = {
     "blackhole": "{} hung for a while",
 }
 """For each type of fault, a clause that says what happened to a dependency."""
+_METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
 _CALL_UNITS: Final = {"postgresql": "queries", "mysql": "queries", "redis": "commands"}
 """The word for the calls of each protocol that has one of its own."""
 
@@ -41,7 +43,14 @@ def check_label(check: CheckName) -> str:
 
 def finding_title(finding: Finding) -> str:
     """Return a few words that name a finding's check and its dependency."""
+    if isinstance(finding.evidence, results.ServiceExited):
+        return f"The service exits after a fault at {finding.dependency}"
     return _TITLES[finding.check].format(finding.dependency)
+
+
+def request_label(name: str) -> str:
+    """Return a request's name for use in a sentence. Unless it is a method and a path, it is quoted."""
+    return name if _METHOD_AND_PATH.match(name) else f'"{name}"'
 
 
 def without_backticks(name: str) -> str:
@@ -52,7 +61,7 @@ def without_backticks(name: str) -> str:
 def describe_finding(finding: Finding, dependency: Dependency, accepted: AcceptedFinding | None) -> ReportedFinding:
     """Return a finding together with its evidence and its fix in full sentences."""
     sentences = [_evidence(finding, dependency)]
-    if other_requests := finding.requests[1:]:
+    if other_requests := [request_label(name) for name in finding.requests[1:]]:
         sentences.append(f"This also affects {format_names(other_requests)}.")
     return ReportedFinding(
         fingerprint=finding.fingerprint,
@@ -87,7 +96,7 @@ def describe_outcome(outcome: Outcome) -> str:
 
 
 def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - one flat case for each kind
-    request = finding.requests[0]
+    request = request_label(finding.requests[0])
     name = finding.dependency
     call = finding.calls[0] if finding.calls else "a call"
     match finding.evidence:
@@ -134,10 +143,11 @@ def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - 
                 f"repeated {call} after {_precise_duration(waited_seconds)}."
             )
         case results.OtherRequestsBlocked(blocked_requests, concurrent_requests, waited_seconds):
+            blocked = format_names([request_label(blocked_name) for blocked_name in blocked_requests])
             subject = "it does" if len(blocked_requests) == 1 else "they do"
             return (
                 f"While {name} hung and {request} was sent {_times(concurrent_requests)} at once, "
-                f"{format_names(blocked_requests)} did not succeed within {_precise_duration(waited_seconds)} either, "
+                f"{blocked} did not succeed within {_precise_duration(waited_seconds)} either, "
                 f"although {subject} not use {name}."
             )
         case results.SequentialCalls(calls, added_latency_seconds, normal_seconds, slowed_seconds):

@@ -216,12 +216,13 @@ class _Protocol(NamedTuple):
 
 _PROTOCOLS: Final = {
     "redis": _Protocol(_REDIS_LIBRARIES, ClientAdvice(batching="Use `MGET` or a pipeline.")),
-    # Most PostgreSQL clients do not reveal their name, so the general advice lists the settings of the common ones.
+    # Most PostgreSQL clients do not reveal their name, so the general advice must suit all of them.
     "postgresql": _Protocol(
         _POSTGRESQL_LIBRARIES,
         ClientAdvice(
-            timeout="Set a timeout in the client, because `statement_timeout` does not help when the network hangs: "
-            "`command_timeout` in asyncpg, `query_timeout` in node-postgres, or else a deadline in your code.",
+            timeout="Give each query a deadline in the client, such as the driver's query timeout or a context deadline "
+            "in Go, and close the connection when it expires. `statement_timeout` does not help when the network "
+            "hangs, and libpq's `tcp_user_timeout` and keepalives detect only a dead network.",
             duplicate_write="Use a unique key with `ON CONFLICT DO NOTHING`.",
             batching=_SQL_BATCHING,
         ),

@@ -42,6 +42,11 @@ def test_every_kind_of_evidence_is_worded() -> None:
     assert len(set(texts.values())) == len(FINDINGS)
 
 
+def test_a_request_that_is_not_a_method_and_a_path_is_quoted() -> None:
+    (reported,) = build_scan_report(replace(RESULT, findings=(replace(TIMEOUT, requests=("notes",)),))).findings
+    assert reported.text.startswith('"notes" was')
+
+
 @pytest.mark.parametrize("reason", NotReachedReason)
 def test_every_reason_for_not_reaching_something_is_worded(reason: NotReachedReason) -> None:
     result = replace(RESULT, not_reached=(NotReached(reason, request="GET /a"), NotReached(reason, request="GET /b")))
@@ -74,7 +79,7 @@ def test_only_new_findings_fail_a_scan(result: ScanResult, accepted: list[result
         ("redis", "redis-py 6.1.0", "`socket_timeout`"),
         ("redis", "go-redis(,go1.22.1) 9.5.1", "`ReadTimeout`"),
         ("postgresql", "PostgreSQL JDBC Driver", "pgjdbc"),
-        ("postgresql", "", "`command_timeout`"),
+        ("postgresql", "", "deadline"),
         ("mysql", "MySQL Connector/J 8.4.0", "Connector/J"),
         ("http", "Stripe/v1 PythonBindings/11.0.0", "RequestsClient"),
         ("http", "Python/3.11 aiohttp/3.12", "ClientTimeout"),
