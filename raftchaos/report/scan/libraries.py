@@ -220,9 +220,9 @@ _PROTOCOLS: Final = {
     "postgresql": _Protocol(
         _POSTGRESQL_LIBRARIES,
         ClientAdvice(
-            timeout="Give each query a deadline in the client, such as the driver's query timeout or a context deadline "
-            "in Go, and close the connection when it expires. `statement_timeout` does not help when the network "
-            "hangs, and libpq's `tcp_user_timeout` and keepalives detect only a dead network.",
+            timeout="Give each query a deadline in the client, such as the driver's query timeout or a context "
+            "deadline in Go, and close the connection when it expires. `statement_timeout` does not help when the "
+            "network hangs, and libpq's `tcp_user_timeout` and keepalives detect only a dead network.",
             duplicate_write="Use a unique key with `ON CONFLICT DO NOTHING`.",
             batching=_SQL_BATCHING,
         ),
