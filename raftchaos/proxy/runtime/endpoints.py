@@ -205,5 +205,8 @@ def is_raw_transport(transport: asyncio.Transport) -> bool:
 
 def reset_on_close(transport: asyncio.Transport) -> None:
     """Make the socket send a TCP reset when it is closed."""
+    sock = transport.get_extra_info("socket")
+    if sock is None:  # A TLS transport loses its socket before it reports the end of the connection.
+        return
     with contextlib.suppress(OSError):
-        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
