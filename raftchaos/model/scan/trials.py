@@ -1,4 +1,4 @@
-"""What a scan and the proxies exchange: the faults of the current trials, and the calls that the proxies have seen.
+"""The data that a scan exchanges with the proxies: the faults of its trials, and the calls that they have seen.
 
 A *trial* is one request, or one run of a test command, with a chosen set of faults.
 """
@@ -29,7 +29,7 @@ class TrialFault(Record, frozen=True):
 
 
 class Trace(Record, frozen=True):
-    """What the proxies of a scan have seen since the previous exchange."""
+    """The traffic that the proxies of a scan have seen since the previous exchange."""
 
     calls: tuple[Call, ...] = ()
     """The calls that have started or changed, in the order of their IDs."""
