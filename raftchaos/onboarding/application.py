@@ -159,14 +159,32 @@ def _check_transport(origin: str, verify: bool) -> None:
 
 
 async def _prefer_basic_authentication(browser: Browser, given: ApplicationInput) -> ApplicationInput:
-    """Replace a form login by an Authorization header if the page asks for that instead of showing a form."""
+    """Replace a form login by an Authorization header if the application takes that instead of showing a form."""
     if not isinstance(given.login, FormCredentials):
         return given
-    page = await browser.send(RecordedRequest(given.login.page_url, headers=given.headers))
-    if not page.asks_for_basic_authentication:
-        return given
     authorization = basic_authorization(f"{given.login.user}:{given.login.password}")
-    return given._replace(headers={**given.headers, "Authorization": authorization}, login=None)
+    with_header = given._replace(headers={**given.headers, "Authorization": authorization}, login=None)
+    visit = await browser.visit(RecordedRequest(given.login.page_url, headers=given.headers))
+    if visit.response.asks_for_basic_authentication:
+        return with_header
+    shows_login = visit.destination.html.login_form is not None or visit.destination.redirect_url is not None
+    if not shows_login and await _is_admitted_with(browser, given, authorization):
+        return with_header
+    return given
+
+
+async def _is_admitted_with(browser: Browser, given: ApplicationInput, authorization: str) -> bool:
+    """Return whether an Authorization header opens the first page that needs a login.
+
+    Many APIs accept Basic authentication without asking for it, because a challenge makes browsers show a dialog.
+    Only one page is tried, so that a wrong password does not lock the account.
+    """
+    for request in given.all_requests:
+        anonymous = RecordedRequest(request.url, headers=given.headers)
+        if request.is_safe and (await browser.visit(anonymous)).needs_login:
+            visit = await browser.visit(anonymous._replace(headers={**given.headers, "Authorization": authorization}))
+            return visit.destination.status < 400 and not visit.needs_login
+    return False
 
 
 def _without_browser_state(request: RecordedRequest, given: ApplicationInput) -> RecordedRequest:

@@ -125,7 +125,8 @@ async def _fill_in_form(
     if form is None:
         raise UsageError(
             f"found no form with a password field at {page.url} (status {page.status})",
-            hint="if a script sends the login, copy that request as cURL in the browser, and pass it with --curl",
+            hint="name the form's page with --login; for Basic authentication, check the password; if a script sends "
+            "the login, copy that request as cURL in the browser, and pass it with --curl",
         )
     body = urlencode(form.fill_in(credentials.user, credentials.password))
     request = RecordedRequest(action, "POST", {"Content-Type": FORM_MEDIA_TYPE, "Referer": page.url}, body)

@@ -7,6 +7,8 @@
 | `/api/login` | takes JSON and returns a token |
 | `/api/orders` | needs that token as `Authorization: Token …`, and otherwise returns 401 |
 | `/admin` | needs Basic authentication |
+| `/status` | needs Basic authentication too, but returns 403 instead of asking for it |
+| `/health` | needs no login |
 | `/` | redirects to `/orders` |
 """
 
@@ -56,6 +58,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         path = urlsplit(self.path).path
         authorization = self.headers.get("Authorization", "")
+        has_password = authorization == "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
         if path == "/":
             self._respond(302, Location="/orders")
         elif path == "/login":
@@ -64,9 +67,11 @@ class _Handler(BaseHTTPRequestHandler):
             self._respond(302, Location="/login?next=/orders")
         elif path == "/api/orders" and authorization.removeprefix("Token ") not in self.server.tokens:
             self._respond(401)
-        elif path == "/admin" and authorization != "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode():
+        elif path == "/admin" and not has_password:
             self._respond(401, **{"WWW-Authenticate": 'Basic realm="admin"'})
-        elif path in ("/orders", "/api/orders", "/admin"):
+        elif path == "/status" and not has_password:
+            self._respond(403)
+        elif path in ("/orders", "/api/orders", "/admin", "/status", "/health"):
             page = f'<form method="post"><input type="hidden" name="_csrf" value="{self._cookie("csrf")}"></form>'
             self._respond(200 if self._call_dependency() else 503, page)
         else:

@@ -120,9 +120,16 @@ def test_several_pages_share_a_header(init: Init, application: OrderService) -> 
     assert all(request["expect"]["status"] == 200 for request in spec["requests"])
 
 
-def test_basic_authentication_is_used_where_it_is_asked_for(init: Init, application: OrderService) -> None:
-    spec = written_application(init("--service", f"{application.url}/admin", "--user", USER))
+@pytest.mark.parametrize("paths", [["/admin"], ["/status"], ["/health", "/admin"]])
+def test_basic_authentication_is_used_where_it_works(init: Init, application: OrderService, paths: list[str]) -> None:
+    pages = [f"--service={application.url}{path}" for path in paths]
+    spec = written_application(init(*pages, "--user", USER))
     assert spec["headers"] == {"Authorization": {"valueFrom": "authorization"}}
+
+
+def test_basic_authentication_is_not_guessed_if_it_does_not_work(init: Init, application: OrderService) -> None:
+    result = init("--service", f"{application.url}/api/orders", "--user", USER)
+    assert (result.code, Path("chaos").exists()) == (2, False)
 
 
 def test_the_cookie_of_a_copied_request_becomes_a_secret(init: Init, application: OrderService) -> None:
