@@ -134,6 +134,17 @@ def test_without_quiet_time_a_poller_is_not_taken_for_a_page_that_begins_in_step
     assert results[USED] == 0
 
 
+@pytest.mark.parametrize("seed", range(5))
+def test_a_client_that_keeps_reconnecting_during_a_fault_is_not_taken_for_a_poller(seed: int) -> None:
+    page = Page(20, calls=1)
+    requests = page.requests(Random(seed))
+    fault = range(FIRST_REQUEST_MS + 8_000, END_MS - 10_000)
+    own_calls = [at_ms for at_ms in page.call_times(requests) if at_ms not in fault]
+    series = CallSeries([(at_ms, 1, 0) for at_ms in (*own_calls, *fault[::30])], [(FIRST_REQUEST_MS - 10, END_MS)])
+    (attribution,) = attribute_calls(series, {0: Source(requests, page.interval_ms)}, (0, fault.start), 1).values()
+    assert attribution == Attribution(USED, calls_per_request=1.0, background_calls_per_second=0.0)
+
+
 @pytest.mark.parametrize("polls_per_second", [1, 2, 10])
 @pytest.mark.parametrize("calls", [0, 1])
 def test_a_load_does_not_stay_in_step_with_a_poller(polls_per_second: int, calls: int) -> None:

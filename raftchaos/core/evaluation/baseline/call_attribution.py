@@ -19,7 +19,8 @@ the sources leave too little idle time, the *quiet* time before their first requ
 A poller with the same period as a source can fall into every window. A placebo test detects this: it repeats the
 comparison with the windows moved back into the quiet time, in which no request was sent. Without enough quiet
 time, as when one experiment follows another, the later windows must confirm the result: probes and loads keep changing
-their phase, so a poller does not stay in step with them for long.
+their phase, so a poller does not stay in step with them for long. A client that keeps reconnecting during a fault
+floods the gaps too, but the windows after the fault then look like those before it.
 
 All times are in milliseconds.
 """
@@ -62,6 +63,9 @@ _GOLDEN_RATIO: Final = (1 + sqrt(5)) / 2
 """The fractional parts of its multiples are evenly spread, and have no period."""
 _MAX_BACKGROUND_GROWTH: Final = 2
 """If the background later grows by more than this factor, a poller may have been hiding in the first windows."""
+_LAST_WINDOWS: Final = 8
+"""The number of last windows that can rule out a poller. Few enough to lie in the recovery period, and enough for the
+phase of a probe to change by a third of its interval."""
 _CONTROL_LENGTH_RATIO: Final = 1.1
 """The length of a control is rounded up to a power of this number, so that windows can share their controls."""
 _MAX_SHARED_TIME: Final = 0.1
@@ -360,11 +364,11 @@ class _Analysis:
             (period.start_ms, period.end_ms) for source in sources.values() for period in merge_periods(source.periods)
         ]
         self._shared = _covered_twice(busy)
-        gaps = _without(_within(series.observed, active), merge_intervals(busy))
-        fault_free_gaps = _within(gaps, fault_free)
+        self._gaps = _without(_within(series.observed, active), merge_intervals(busy))
+        fault_free_gaps = _within(self._gaps, fault_free)
         first_request_ms, _ = active
         self._quiet = _quiet_time(series, first_request_ms)
-        self._all_gaps = _IdleTime(series, gaps)
+        self._all_gaps = _IdleTime(series, self._gaps)
         self._fault_free_gaps = _IdleTime(series, fault_free_gaps)
         self._fault_free_gaps_and_quiet = _IdleTime(series, [*self._quiet, *fault_free_gaps])
 
@@ -385,7 +389,7 @@ class _Analysis:
 
         # A poller may miss the gaps between a few requests by chance, but it cannot hide in the quiet time.
         is_baseline_significant = max(baseline.p_value(), with_quiet.p_value()) <= _ALPHA
-        if is_baseline_significant and not self._may_hide_poller(baseline, overall, source.interval_ms):
+        if is_baseline_significant and not self._may_hide_poller(baseline, overall, source):
             return self._used_unless_periodic(_without_warm_up(baseline), good_periods, source.interval_ms)
         overall_p_value = overall.p_value()
         if overall_p_value <= _ALPHA or overall.exceeds_background() or self._has_all_calls(overall):
@@ -401,10 +405,26 @@ class _Analysis:
             return Attribution(DependencyUse.UNUSED, 0.0, background_rate)
         return Attribution(DependencyUse.UNKNOWN, None, background_rate)
 
-    def _may_hide_poller(self, baseline: _Comparison, overall: _Comparison, interval_ms: float) -> bool:
-        """Return whether the quiet time is too short for a placebo test, and later gaps have many more calls."""
-        has_quiet_time = _total_ms(self._quiet) >= len(baseline.windows) * interval_ms
-        return not has_quiet_time and overall.idle.calls_per_ms > _MAX_BACKGROUND_GROWTH * baseline.idle.calls_per_ms
+    def _may_hide_poller(self, baseline: _Comparison, overall: _Comparison, source: Source) -> bool:
+        """Return whether the quiet time is too short for a placebo test, and later gaps have many more calls.
+
+        Those calls are excused if they are too many for a hidden poller, and the last windows repeat the baseline.
+        """
+        has_quiet_time = _total_ms(self._quiet) >= len(baseline.windows) * source.interval_ms
+        max_calls_per_ms = _MAX_BACKGROUND_GROWTH * baseline.idle.calls_per_ms
+        if has_quiet_time or overall.idle.calls_per_ms <= max_calls_per_ms:
+            return False
+        # A poller that leaves the windows adds no more calls to the gaps than the windows had.
+        hidden_calls_per_ms = baseline.calls / (len(baseline.windows) * source.interval_ms)
+        if overall.idle.calls_per_ms <= max_calls_per_ms + _MAX_BACKGROUND_GROWTH * hidden_calls_per_ms:
+            return True
+        _, fault_free_until_ms = self._fault_free
+        last_periods = merge_periods(source.periods)[-_LAST_WINDOWS:]
+        if last_periods[0].start_ms < fault_free_until_ms:
+            return True
+        last_gaps = _IdleTime(self._series, _within(self._gaps, (last_periods[0].start_ms, last_periods[-1].end_ms)))
+        last = _Comparison(self._isolated_windows(last_periods, self._series.observed), last_gaps)
+        return last.p_value() > _ALPHA or last_gaps.calls_per_ms > max_calls_per_ms
 
     def _has_all_calls(self, overall: _Comparison) -> bool:
         """Return whether the windows have calls, and much longer idle time has none. A cache with rare misses does."""
