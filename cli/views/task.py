@@ -225,10 +225,14 @@ def _assertion_parts(view: TaskView) -> list[RenderableType]:
 
 
 def diagnosis_parts(report: TaskReport | None) -> list[RenderableType]:
-    """Return two lines for each diagnosis of a failed task: why it failed, and what to change."""
-    parts: list[RenderableType] = []
+    """Return why a task failed, and what to change. Diagnoses with the same advice share one line for it."""
+    texts_by_advice: dict[str, list[str]] = {}
     for diagnosis in report.diagnoses if report else ():
-        parts += [f"[bold]why:[/] {escape(diagnosis.text)}", f"[bold]fix:[/] {escape(diagnosis.advice)}"]
+        texts_by_advice.setdefault(diagnosis.advice, []).append(diagnosis.text)
+    parts: list[RenderableType] = []
+    for advice, texts in texts_by_advice.items():
+        parts += [f"[bold]why:[/] {escape(text)}" for text in texts]
+        parts.append(f"[bold]fix:[/] {escape(advice)}")
     return parts
 
 

@@ -268,12 +268,23 @@ def _diagnose_wait(evidence: _Evidence, waited_ms: float, *, was_answered: bool)
     if len(evidence.faulted_names) == 1 and evidence.faulted:
         dependency = evidence.faulted[0]
         delay_ms = _delay_per_call_ms(dependency)
-        if delay_ms is not None and added_ms >= _MIN_AMPLIFICATION * delay_ms:
+        if delay_ms is not None and _is_sum_of_delays(added_ms, delay_ms, dependency.periods["faults"]):
             calls = _sequential_calls(evidence, dependency.proxy, added_ms / delay_ms, was_answered=was_answered)
             return diagnoses.LatencyAmplified(
                 *evidence.subject, delay_ms, waited_ms, was_answered, dependency.unit, calls
             )
     return diagnoses.NoTimeout(*evidence.subject, waited_ms, was_answered)
+
+
+def _is_sum_of_delays(added_ms: float, delay_ms: float, calls: PeriodTotals) -> bool:
+    """Return whether it takes the delays of several calls to explain a request's extra time, and they suffice.
+
+    A dependency that hangs holds only a few calls, one for each connection. The backlog that follows them is a little
+    slower than usual, which looks like a small delay of every call.
+    """
+    if calls.p99 is not None and calls.p99 >= added_ms:
+        return False
+    return _MIN_AMPLIFICATION * delay_ms <= added_ms <= _SEQUENCE_TOLERANCE * calls.requests * delay_ms
 
 
 def _delay_per_call_ms(dependency: ReportedDependency) -> float | None:

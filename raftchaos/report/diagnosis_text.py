@@ -46,7 +46,7 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
             return (
                 f"{during}, {request} got status {status}: the service reported that it was unavailable.",
                 "If this request must keep working, add a fallback such as a cache, a default or a queue. Otherwise, "
-                f"allow {status} in `expect.status`.",
+                "test only that it recovers: add `during: [before, after]` to the probe.",
             )
         case diagnoses.WrongStatus():
             return _wrong_status(diagnosis, during, names)

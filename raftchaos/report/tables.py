@@ -159,6 +159,9 @@ def _usage_notes(report: TaskReport, dependency: ReportedDependency) -> Iterator
 def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
     if calls.use is DependencyUse.UNUSED:
         return f"no {unit}"
+    if calls.use is DependencyUse.UNKNOWN and calls.background_calls_per_second:
+        # Otherwise the sentence would name only the background, as if the request made no calls.
+        return f"an unknown number of {unit}"
     if not calls.calls_per_request:
         return ""
     order = " in sequence" if calls.is_sequential else ""

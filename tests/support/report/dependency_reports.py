@@ -47,6 +47,8 @@ class Queries(NamedTuple):
     latency_ms: float = 1.0
     undelayed: int = 0
     """The number of the queries that took a millisecond instead of `latency_ms`."""
+    held: int = 0
+    """The number of the queries that were answered only when the fault ended."""
 
 
 _HEALTHY_CHECK = Check()
@@ -60,17 +62,18 @@ def database_report(
     queries_under_faults: Queries = _HEALTHY_QUERIES,
     queries_afterward: Queries = _HEALTHY_QUERIES,
     calls_per_request: float | None = None,
+    use: DependencyUse = DependencyUse.USED,
     proxy_address: str = "127.0.0.1:15432",
     is_node_missing: bool = False,
 ) -> TaskReport:
     """Return the report of a failed task. The service has not recovered if `afterward` is a failure."""
     step = ResolvedStep("slow", "latency", (ResolvedFault("latency", {"proxy": ["db"], "latencyMs": 200.0}),), 30.0)
     outage = OutageTooLong(WrongAnswers(_PROBE.name, 6, 6, under_faults.failure), 6000)
-    calls = StoredDependencyCalls(_PROBE.name, False, "db", DependencyUse.USED, calls_per_request, 2.0, True)
+    calls = StoredDependencyCalls(_PROBE.name, False, "db", use, calls_per_request, 2.0, True)
     evaluation = Evaluation(
         breach=BreachLocation(0, START_MS, 0),
         recovery_failure=NotRecovered(60.0, outage) if afterward.failure else None,
-        dependency_calls=(calls,) if calls_per_request else (),
+        dependency_calls=(calls,) if calls_per_request or use is not DependencyUse.USED else (),
     )
     template = task("database", (_PROBE,))
     failed_task = replace(
@@ -111,6 +114,8 @@ def _sample(at_ms: int, check: Check) -> ProbeSample:
 
 def _latencies(queries: Queries) -> tuple[int, ...]:
     latencies = LogHistogram()
-    for index in range(queries.requests - queries.failed):
+    for index in range(queries.requests - queries.failed - queries.held):
         latencies.add(1.0 if index < queries.undelayed else queries.latency_ms)
+    for _ in range(queries.held):
+        latencies.add(_PHASE_MS)
     return tuple(latencies.pack())

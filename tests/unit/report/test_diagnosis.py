@@ -16,6 +16,7 @@ from raftchaos.model.api.diagnosis import Diagnosis
 from raftchaos.model.api.report import TaskReport
 from raftchaos.model.state import probe_failures as failures
 from raftchaos.model.state.call_units import CallUnit
+from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.report import FORMATS, render_reports
 from raftchaos.report.diagnosis import diagnose
@@ -116,6 +117,25 @@ def test_waiting_for_one_slow_call_is_not_amplification() -> None:
     assert isinstance(diagnosis, diagnoses.NoTimeout)
 
 
+@pytest.mark.parametrize(
+    "queries", [Queries(400, latency_ms=16.0, undelayed=300, held=8), Queries(84, failed=4, latency_ms=16.0)]
+)
+def test_the_backlog_behind_calls_that_hang_is_not_amplification(queries: Queries) -> None:
+    (diagnosis,) = diagnoses_of(database_report(TIMEOUT, queries_under_faults=queries, calls_per_request=11.0))
+    assert isinstance(diagnosis, diagnoses.NoTimeout)
+
+
+def test_a_request_whose_calls_are_unknown_is_named_beside_the_background() -> None:
+    (note,) = dependencies_table(database_report(TIMEOUT, use=DependencyUse.UNKNOWN)).notes
+    assert "GET /issues" in note
+
+
+def test_the_advice_for_a_clean_error_does_not_disable_the_check_of_recovery() -> None:
+    (diagnosis,) = database_report(status(503)).diagnoses
+    assert "during: [before, after]" in diagnosis.advice
+    assert "expect.status" not in diagnosis.advice
+
+
 def test_a_service_that_stopped_calling_its_dependency_did_not_reconnect() -> None:
     report = database_report(status(500), status(500), queries_afterward=NO_QUERIES)
     assert diagnoses_of(report) == [
@@ -172,6 +192,14 @@ def test_junit_puts_the_diagnosis_into_the_failure() -> None:
     report = database_report(status(401))
     (suite,) = JUnitXml.fromstring(render_reports(report, form="junit").encode())
     assert report.diagnoses[0].advice in next(iter(suite)).result[0].text
+
+
+def test_the_command_line_gives_the_same_advice_once(capsys: pytest.CaptureFixture[str]) -> None:
+    report = database_report(TIMEOUT)
+    (diagnosis,) = report.diagnoses
+    render(*task_parts(report.task, replace(report, diagnoses=(diagnosis, replace(diagnosis, text="Another page.")))))
+    text = capsys.readouterr().out
+    assert (text.count("\nwhy: "), text.count("\nfix: ")) == (2, 1)
 
 
 def test_the_command_line_shows_clients_then_calls_then_the_verdict_and_the_fix(
