@@ -307,7 +307,7 @@ def _fault_summary(reason: steady_state.FaultSummary) -> str:
     if isinstance(reason, steady_state.NoProbeRanDuringFaults):
         return "no probe ran"
     if isinstance(reason, steady_state.NotCheckedDuringFaults):
-        return "the service was not checked"
+        return "the service was not required to work"
     failed_count = _grouped(reason.wrong) if reason.wrong else "none"
     noun = "requests" if reason.is_traffic else "checks"
     text = f"{failed_count} of {_grouped(reason.total)} {noun} of {_quoted(reason.probe)} failed"

@@ -159,7 +159,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         steady_state.NotCheckedDuringFaults(
             steady_state.ProxyFaultExposure("latency", NameSample.from_names(["a", "b"]), 1000)
         ),
-        "while a, b were slowed for 1 s, the service was not checked",
+        "while a, b were slowed for 1 s, the service was not required to work",
     ),
     (
         steady_state.NotRecovered(60, NO_ANSWER),
