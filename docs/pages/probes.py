@@ -52,7 +52,8 @@ A verdict covers the time that was observed. An experiment has three phases. In 
   concentrated to be chance. To measure their share, an `http` probe makes up to five checks a second for 30 seconds
   after a failure, one at a time. It does so only for a single GET or HEAD request without `intervalSeconds`, and not
   if the experiment has a `rate_limit` fault or an assertion about a proxy. It stops when the service is slow, is down,
-  or responds with 429.
+  or responds with 429. If a step under a minute has a fault with a `probability`, these checks begin with the first
+  fault. Otherwise, 20 good checks can miss an error rate of up to 14%, and 60 one of up to 5%.
 - **The fault must be the cause.** If most bad requests were only slow, and an overload of the machine explains their
   delay, the task is inconclusive. A busy machine alone is no excuse: it explains neither wrong responses, nor a delay
   of more than three times what the baseline and the growth of the load predict, nor an injected latency above the
@@ -82,12 +83,13 @@ response fails if it differs from all of them in one of these aspects:
 | status class | 200 becomes 302 or 401; a form's 303 becomes 200 | `status` |
 | redirect target, without IDs and query | `/orders/17` becomes `/login` | a `Location` header |
 | content type | JSON becomes HTML | a `Content-Type` header |
-| reported errors | JSON gains `error`, `errors` or `"success": false`; a stream ends with an error event | `body` |
+| reported errors | JSON gains `error`, `"ok": false` or `"code": 500`; a stream ends with an error event | `body` |
+| kind of page | the title or first `h1` names an error; a password field appears; a text begins with "Error" | `body` |
 | length | the body is empty, or is only the beginning of a plain text that never varied | `body` |
-| end | JSON is invalid; `</html>` is missing; a stream lacks its final event, such as `[DONE]` | (always compared) |
+| end | JSON is invalid; `</html>`, a gzip trailer or a final event such as `[DONE]` is missing | (always compared) |
 
-Other content may change, so a fallback or a shorter list is a good response. For the same reason, an error page that
-has the usual status and content type is not recognized: use `expect.body` to require something that it lacks. Bodies
+Other content may change, so a fallback or an empty list is a good response. Error pages are recognized only by common
+English words, so for any other one, use `expect.body` to require something that it lacks. Bodies
 are compared only up to 1 MiB for a probe, and 256 KiB for a load. The baseline is stored in the cluster, so it survives
 the loss of a process, a node or the leader.
 

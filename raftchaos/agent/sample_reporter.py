@@ -384,7 +384,11 @@ class SampleReporter:
                 if self._peer.name in senders and load.parameters.ledger is not None:
                     read_back_due = task.status is TaskStatus.RECOVERING
                     write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
-                        load.parameters, len(senders), read_back_due, read_timeout_seconds(task.orchestration)
+                        load.parameters,
+                        len(senders),
+                        read_back_due,
+                        read_timeout_seconds(task.orchestration),
+                        task.orchestration.recover_within_seconds,
                     )
                 if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
                     rate = load.parameters.requests_per_second / len(senders)

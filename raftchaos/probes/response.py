@@ -34,6 +34,8 @@ class HttpResponse(NamedTuple):
     """The beginning of the body, decoded. It has at most `limits.MAX_PROBE_BODY_BYTES` bytes."""
     is_complete: bool
     """Whether `text` is the entire body."""
+    is_compression_unfinished: bool = False
+    """Whether the entire body is a compressed stream that lacks its end."""
 
 
 async def read_response(response: aiohttp.ClientResponse, max_bytes: int = limits.MAX_PROBE_BODY_BYTES) -> HttpResponse:
@@ -41,8 +43,7 @@ async def read_response(response: aiohttp.ClientResponse, max_bytes: int = limit
     body = bytearray()
     while len(body) < max_bytes and (chunk := await response.content.read(max_bytes - len(body))):
         body += chunk
-    text, is_complete = _decode_body(response, bytes(body), response.content.at_eof())
-    return HttpResponse(response.status, CIMultiDict(response.headers), text, is_complete)
+    return _decode(response, bytes(body), response.content.at_eof())
 
 
 async def drain_response(response: aiohttp.ClientResponse) -> HttpResponse:
@@ -59,17 +60,20 @@ async def read_and_drain_response(response: aiohttp.ClientResponse, max_bytes: i
     return beginning
 
 
-def _decode_body(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> tuple[str, bool]:
-    """Return the text of a body, and whether that text is complete.
+def _decode(response: aiohttp.ClientResponse, body: bytes, is_complete: bool) -> HttpResponse:
+    """Return a response with its body as text. `is_complete` says whether `body` is all that the service sent.
 
     Some servers compress a body even if the request asks for no compression. Such a body can expand to a thousand times
     its size, so only its beginning is decompressed.
     """
-    if response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
+    is_unfinished = False
+    if body and response.headers.get("Content-Encoding", "").lower() in _COMPRESSED_ENCODINGS:
         decompressor = zlib.decompressobj(_WBITS_GZIP_OR_ZLIB)
         with contextlib.suppress(zlib.error):  # If decompression fails, the body is used as it arrived.
             body = decompressor.decompress(body, limits.MAX_PROBE_BODY_BYTES)
             # A stream that the service itself cut short is the entire body, and must be checked as such.
             is_complete = decompressor.eof or (is_complete and len(body) < limits.MAX_PROBE_BODY_BYTES)
+            is_unfinished = is_complete and not decompressor.eof
     text, _ = _CHARSETS.get((response.charset or "").lower(), _CHARSETS["utf-8"]).decode(body, "replace")
-    return text.removeprefix("\ufeff"), is_complete
+    headers = CIMultiDict(response.headers)
+    return HttpResponse(response.status, headers, text.removeprefix("\ufeff"), is_complete, is_unfinished)

@@ -104,6 +104,7 @@ class ProbeRunner:
                     prober.response_checker.baseline = self._baselines.get(key)
                 started_at = time.monotonic()
                 result = await run_probe_once(key, probe, prober)
+                schedule.have_faults_begun = key in self._baselines
                 jitter_share = random.uniform(0, MAX_JITTER_SHARE)
                 is_extra = schedule.on_check(started_at, time.monotonic(), result.failure, jitter_share)
                 self._on_result(replace(result, is_extra=is_extra))

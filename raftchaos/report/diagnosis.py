@@ -228,7 +228,8 @@ def _diagnose_failure(evidence: _Evidence, failure: ProbeFailure, totals: Period
         case failures.ClosedWithoutResponse():
             return diagnoses.UnhandledError(*evidence.subject, None)
         case failures.ConnectRefused():
-            return diagnoses.ProcessExited(*evidence.subject, came_back=not evidence.is_still_failing)
+            # Refusals that outlasted the faults have been diagnosed already. Later failures have another cause.
+            return diagnoses.ProcessExited(*evidence.subject, came_back=True)
         case _ if isinstance(failure, failures.ResponseFailure | failures.CaptureFailed):
             return diagnoses.IncompleteAnswer(*evidence.subject, failure)
         case _:

@@ -5,6 +5,7 @@ The first sentence of a diagnosis states only what was measured. Likely causes b
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import assert_never
 
 from raftchaos.model.api import diagnosis as diagnoses
@@ -43,8 +44,9 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:
                 "or respond with 503.",
             )
         case diagnoses.NoFallback(status=status):
+            meaning = "it had too many requests" if status == HTTPStatus.TOO_MANY_REQUESTS else "it was unavailable"
             return (
-                f"{during}, {request} got status {status}: the service reported that it was unavailable.",
+                f"{during}, {request} got status {status}: the service reported that {meaning}.",
                 "If this request must keep working, add a fallback such as a cache, a default or a queue. Otherwise, "
                 "test only that it recovers: add `during: [before, after]` to the probe.",
             )

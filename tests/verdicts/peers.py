@@ -111,6 +111,7 @@ class Peer:
             failure = self._probe_failure(probe, response)
             started_at = (response.begin - first_check_ms) / 1000
             jitter_share = self._cluster.jitter_rng.uniform(0, MAX_JITTER_SHARE) if self._cluster.has_jitter else 0
+            schedule.have_faults_begun = not self.state.tasks[key.rpartition("/")[0]].collects_baselines
             is_extra = schedule.on_check(started_at, (response.end - first_check_ms) / 1000, failure, jitter_share)
             self._report_check(key, response, failure, is_extra=is_extra)
             return first_check_ms + round(1000 * schedule.next_check_at)

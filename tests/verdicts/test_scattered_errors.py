@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 
 from tests.verdicts.oracle import FAILED, PASSED
 from tests.verdicts.play import simulate
@@ -33,6 +34,15 @@ def test_errors_above_the_limit_pass_only_if_hardly_any_was_seen() -> None:
         truth = simulate(situation_with_errors(0.12), seed)
         failure_count = sum(response.status != 200 for response in [*truth.seen(0), *truth.extra_responses[0]])
         assert truth.verdict != PASSED or failure_count <= 3, seed
+
+
+def test_a_fault_that_affects_calls_at_random_is_checked_often_from_its_start() -> None:
+    harmless = situation_with_errors(0)
+    assert not simulate(harmless).extra_responses[0]
+    truth = simulate(replace(harmless, steps=(Step(seconds=20, probability=0.12),)))
+    assert truth.verdict == PASSED
+    assert len(truth.extra_responses[0]) >= 60
+    assert not simulate(replace(harmless, steps=(Step(seconds=60, probability=0.12),))).extra_responses[0]
 
 
 def test_frequent_errors_fail() -> None:

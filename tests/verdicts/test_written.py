@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import InvalidDocument
-from raftchaos.model.reasons.assertions import RetryAmplification
+from raftchaos.model.reasons.assertions import RetryAmplification, WritesVerified
 from raftchaos.model.reasons.steady_state import AfterOneShotFault, FaultsSurvived
 from raftchaos.model.state.statuses import ReasonCategory
 from tests.support.reasons import assert_reason
@@ -161,3 +161,9 @@ def test_an_assertion_does_not_override_an_explicit_limit(expect: dict[str, Any]
 def test_errors_that_are_allowed_are_no_outage_though_they_are_most() -> None:
     probe = Probe(LOAD, errors=0.8)
     assert simulate(Situation(Service(under=ERRORS, share=0.6), Clients(rate=50), (probe,))).verdict == PASSED
+
+
+def test_a_passed_ledger_reports_its_writes_if_no_probe_applies_during_the_faults() -> None:
+    truth = simulate(Situation(probes=(Probe(during=("before", "after")),), writes=True, ledger=True))
+    assert truth.verdict == PASSED
+    assert_reason(truth.explanation, WritesVerified)

@@ -179,7 +179,8 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     intervalSeconds:
                       description: How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and
-                        an `http` probe that only reads runs up to five times a second while it sees scattered errors.
+                        an `http` probe that only reads runs up to five times a second while it sees or expects scattered
+                        errors.
                       type: number
                       minimum: 0.1
                       maximum: 3600
@@ -724,10 +725,11 @@ spec:
                           minimum: 0
                           maximum: 5
                         settleSeconds:
-                          description: Delay between the last fault and reading the records back, in seconds; default 15.
-                            A demoted Redis master keeps confirming writes for 11 s before it discards them, so a shorter
-                            delay could miss that loss. If `read` is set and records are missing, raftchaos waits this long
-                            once more for them to appear.
+                          description: Delay between the first confirmed write after the faults and reading the records back,
+                            in seconds; default 15. A demoted Redis master keeps confirming writes for 11 s before it discards
+                            them, so a shorter delay could miss that loss. If `read` is set and records are missing, raftchaos
+                            waits this long once more for them to appear. While no write from after the faults is visible,
+                            it waits for up to `recoverWithinSeconds`.
                           type: number
                           default: 15.0
                           minimum: 0

@@ -5,6 +5,9 @@ a probe therefore makes *extra checks* between its *regular checks*. The regular
 time, and alone decide about outages and recovery. The extra checks only add evidence about the share of errors (see
 `raftchaos.core.evaluation.slo.PolledObjective`).
 
+If a fault affects calls at random, 20 regular checks can all be lucky, so the extra checks begin with the first fault.
+They do not for other faults, because they could then exhaust the rate limit of a healthy service in every experiment.
+
 Extra checks must not harm the service or change what is measured. They are made one at a time, and leave the service
 idle for at least half of the time. They stop when the service is slow, limits the rate or is down, and when enough
 failures have been seen. `ResolvedProbe.allows_extra_checks` says which probes may make them at all.
@@ -48,6 +51,9 @@ class CheckSchedule:
         self.next_check_at = first_check_at
         self._interval = probe.interval_seconds
         self._allows_extra_checks = probe.allows_extra_checks
+        self._expects_scattered_errors = probe.expects_scattered_errors
+        self.have_faults_begun = False
+        """Whether the baseline has ended. The caller sets this."""
         self._regular_check_at = first_check_at
         self._last_failure_at = -inf
         self._failure_count = 0
@@ -89,11 +95,12 @@ class CheckSchedule:
         self._is_strained |= is_slowness(failure) or is_rate_limited(failure)
 
     def _needs_evidence(self, now: float) -> bool:
-        """Return whether errors are scattered, and the service can take more requests."""
+        """Return whether errors are or may be scattered, and the service can take more requests."""
         is_down = self._regular_failures_in_a_row > 1
+        has_failed_recently = now - self._last_failure_at <= _EXTRA_CHECKS_SECONDS
         return (
             self._allows_extra_checks
-            and now - self._last_failure_at <= _EXTRA_CHECKS_SECONDS
+            and (has_failed_recently or (self._expects_scattered_errors and self.have_faults_begun))
             and self._failure_count < _CONCLUSIVE_FAILURES
             and not (is_down or self._is_strained)
         )

@@ -59,7 +59,7 @@ def summarize_faults(
 ) -> FaultSummary | None:
     """Summarize the faults and the results of the probe with the most errors during them.
 
-    Return None if no fault became active, or if the task has no probes.
+    Return None if no fault became active, if the task has no probes, or if only a write audit observed the faults.
     """
     step_indexes = dict.fromkeys(run.id.step for run in runs if run.active_ms)
     steps = [task.orchestration.steps[index] for index in step_indexes]
@@ -72,7 +72,8 @@ def summarize_faults(
 
     probes = {probe.name: probe for probe in task.orchestration.steady_state if ProbePhase.CHAOS in probe.during}
     if not probes:
-        return NotCheckedDuringFaults(exposure)
+        has_write_audit = any(load.parameters.ledger is not None for load in task.orchestration.load)
+        return None if has_write_audit else NotCheckedDuringFaults(exposure)
     probes_with_results = [
         summary for summary in probe_summaries if summary.name in probes and summary.counts_during_faults.asked
     ]

@@ -173,7 +173,8 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if breaking_points:
         explanation = Explanation.of(None, *breaking_points, evaluation.fault_summary)
     else:
-        explanation = Explanation.of(None, evaluation.fault_summary, errors_outside_faults(evaluation.probes))
+        summary = evaluation.fault_summary or _write_audit_result(progress, evaluation)
+        explanation = Explanation.of(None, summary, errors_outside_faults(evaluation.probes))
     return _pass_if_reached(evaluation, explanation.extended(_tolerated_losses(progress)))
 
 
@@ -191,10 +192,15 @@ def _verdict_without_probes(progress: Progress, evaluation: Evaluation) -> tuple
     writes, and the recovery check of the load has seen it accept writes again. The other assertions prove nothing,
     because a dead service would satisfy them too.
     """
-    for assertion, result in zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False):
-        if assertion.kind is AssertionKind.LEDGER:
-            return _pass_if_reached(evaluation, Explanation.of(None, result.reason))
+    if audit_result := _write_audit_result(progress, evaluation):
+        return _pass_if_reached(evaluation, Explanation.of(None, audit_result))
     return Verdict.OBSERVED, Explanation.of(None, first_assertion(evaluation, held=True) or evaluation.client_summary)
+
+
+def _write_audit_result(progress: Progress, evaluation: Evaluation) -> AnyReason | None:
+    """Return the result of the task's first write audit, or None if it has none."""
+    results = zip(progress.task.orchestration.assertions, evaluation.assertions, strict=False)
+    return next((result.reason for assertion, result in results if assertion.kind is AssertionKind.LEDGER), None)
 
 
 def _tolerated_losses(progress: Progress) -> ContinuedWithoutNodes | None:

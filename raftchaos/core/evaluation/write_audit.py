@@ -66,7 +66,8 @@ class WriteAuditEvaluator:
         # (`ledger.read`), the last write may need the same time again.
         settle_seconds = load_parameters.ledger.settle_seconds * (2 if load_parameters.ledger.read else 1)
         self._timeout_ms = 1000 * (
-            settle_seconds
+            orchestration.recover_within_seconds
+            + settle_seconds
             + load_parameters.timeout_seconds
             + read_timeout_seconds(orchestration)
             + _REPORT_DELAY_SECONDS

@@ -33,6 +33,8 @@ class WriteAuditRequest(Record, frozen=True):
     """Whether the faults have ended, so that the comparison can begin."""
     read_timeout_seconds: Finite
     """How long the node keeps trying to read the store."""
+    recovery_seconds: Finite = 0.0
+    """How long after the faults the store may be unable to accept writes, or to make them visible."""
 
 
 class WriteSummary(Record, frozen=True, array_like=True):

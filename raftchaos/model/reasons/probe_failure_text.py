@@ -74,7 +74,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
         case probe_failures.IncompleteBody():
             return _describe_incomplete_body(failure)
         case probe_failures.ErrorInResponse():
-            return f"got status {failure.status} with {failure.indicator}; before the fault, no response had an error"
+            return f"got status {failure.status} with {failure.indicator}; before the fault, no response was like that"
         case probe_failures.HeaderMismatch():
             actual = " and ".join(f'"{value}"' for value in failure.actual) or "no such header"
             return f"found {actual}, expected {failure.name}: {' or '.join(failure.expected)}"
@@ -239,6 +239,8 @@ def _describe_incomplete_body(failure: probe_failures.IncompleteBody) -> str:
             return "the body is empty; before the fault, it never was"
         case "invalidJson":
             return "the body is not valid JSON; before the fault, it always was"
+        case "unfinishedCompression":
+            return "the compressed body ends early; before the fault, it never did"
         case "missingEnd":
             return f"the response is incomplete; before the fault, it always ended with {failure.end_marker}"
         case "prefix":

@@ -93,7 +93,7 @@ class Probe(SpecModel):
     interval_seconds: Annotated[
         Annotated[float, Meta(ge=0.1, le=3600)] | None,
         "How often the probe runs, in seconds, 0.1 to 3600. If omitted, it runs once a second, and an `http` probe "
-        "that only reads runs up to five times a second while it sees scattered errors.",
+        "that only reads runs up to five times a second while it sees or expects scattered errors.",
     ] = None
     timeout_seconds: Annotated[
         Annotated[float, Meta(gt=0, le=60)] | Literal["baseline"],

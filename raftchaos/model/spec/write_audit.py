@@ -114,9 +114,11 @@ class WriteAuditSpec(SpecModel):
     settle_seconds: Annotated[
         float,
         Meta(ge=0, le=limits.MAX_STEP_DURATION),
-        "Delay between the last fault and reading the records back, in seconds; default 15. A demoted Redis master "
+        "Delay between the first confirmed write after the faults and reading the records back, in seconds; "
+        "default 15. A demoted Redis master "
         "keeps confirming writes for 11 s before it discards them, so a shorter delay could miss that loss. If `read` "
-        "is set and records are missing, raftchaos waits this long once more for them to appear.",
+        "is set and records are missing, raftchaos waits this long once more for them to appear. While no write from "
+        "after the faults is visible, it waits for up to `recoverWithinSeconds`.",
     ] = 15.0
 
     def validate_for(self, url: str, request: str) -> Violation | None:

@@ -215,17 +215,17 @@ class MediaTypeChanged(ServiceFailure, frozen=True, tag="mediaTypeChanged"):
 class IncompleteBody(ServiceFailure, frozen=True, tag="incompleteBody"):
     """The body lacks something that all bodies had before the first fault."""
 
-    problem: Literal["empty", "invalidJson", "missingEnd", "prefix"]
+    problem: Literal["empty", "invalidJson", "missingEnd", "prefix", "unfinishedCompression"]
     end_marker: FailureText = ""
     """For `missingEnd`, the closing tag or the final event that is missing."""
 
 
 class ErrorInResponse(ServiceFailure, frozen=True, tag="errorInResponse"):
-    """The status is acceptable, but the response reports an error, which none did before the first fault."""
+    """The status is acceptable, but the response has a sign of an error that none had before the first fault."""
 
     status: Count
     indicator: FailureText
-    """The JSON field, event or query parameter that reports the error."""
+    """The sign, such as a JSON field, an event, a query parameter or a description of the page."""
 
 
 class HeaderMismatch(ServiceFailure, frozen=True, tag="headerMismatch"):

@@ -288,6 +288,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """
     allows_extra_checks: bool = False
     """Whether the probe may run more often than `interval_seconds` after it has seen a failure."""
+    expects_scattered_errors: bool = False
+    """Whether the probe makes those extra checks from the first fault on, without waiting for a failure."""
     is_recovery_check: bool = False
     """Whether raftchaos added this probe to check that a load works again after the faults.
 

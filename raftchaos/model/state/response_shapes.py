@@ -11,6 +11,7 @@ no identifiers, query strings or text of a body.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from enum import IntFlag, auto
 from itertools import zip_longest
 from typing import Annotated, Final
 
@@ -38,6 +39,22 @@ _MAX_STATUSES: Final = 16
 _Label = Annotated[str, Meta(max_length=MAX_LABEL_LENGTH, pattern=r"^[ -~]*\Z")]
 _Labels = Annotated[tuple[_Label, ...], Meta(max_length=MAX_VARIANTS)]
 _Status = Annotated[int, Meta(ge=0, le=999)]
+
+
+class ErrorSignKind(IntFlag):
+    """The kinds of signs of an error that a response can have apart from its status. The values are stored."""
+
+    ERROR_FIELD = auto()
+    ERROR_DETAIL = auto()
+    NO_SUCCESS = auto()
+    ERROR_STATUS = auto()
+    ERROR_CODE = auto()
+    ERROR_MESSAGE = auto()
+    ERROR_EVENT = auto()
+    ERROR_PARAMETER = auto()
+    ERROR_HEADING = auto()
+    PASSWORD_FIELD = auto()
+    UNFINISHED_COMPRESSION = auto()
 
 
 class BodyShape(Record, frozen=True, array_like=True):
@@ -80,8 +97,8 @@ class ResponseShape(Record, frozen=True, array_like=True):
     """The targets of the redirects, with placeholders instead of identifiers, such as `/orders/{id}`."""
     body: BodyShape | None = None
     """The shape of the bodies, or None if all responses were redirects, whose bodies do not matter."""
-    reports_error: bool = False
-    """Whether any response reported an error apart from its status, for example in a JSON field `error`."""
+    error_signs: Count = 0
+    """The union of the `ErrorSignKind` flags of all responses. Such signs are usual for this request."""
     count: Count = 1
     """The number of responses."""
 
@@ -91,7 +108,7 @@ class ResponseShape(Record, frozen=True, array_like=True):
             statuses=tuple(sorted({*self.statuses, *other.statuses})[:_MAX_STATUSES]),
             redirects=_merge_labels((*self.redirects, *other.redirects)),
             body=self.body.merged_with(other.body) if self.body and other.body else self.body or other.body,
-            reports_error=self.reports_error or other.reports_error,
+            error_signs=self.error_signs | other.error_signs,
             count=min(self.count + other.count, MAX_INT64),
         )
 

@@ -72,6 +72,7 @@ from raftchaos.model.validation.probes import (
     check_assertion,
     check_load_reference,
     check_thresholds,
+    may_hide_scattered_errors,
     parse_probe_arguments,
     recovery_checks,
     resolve_hook,
@@ -486,8 +487,14 @@ def _build_experiment(
     request_rate_matters = any(assertion.proxy for assertion in spec.assertions) or any(
         fault.type == "rate_limit" for step in steps for fault in step.faults
     )
+    expects_scattered_errors = any(map(may_hide_scattered_errors, steps))
     steady_state = [
-        resolve_probe(probe, arguments, request_rate_matters=request_rate_matters)
+        resolve_probe(
+            probe,
+            arguments,
+            request_rate_matters=request_rate_matters,
+            expects_scattered_errors=expects_scattered_errors,
+        )
         for probe, arguments in zip(spec.steady_state, probes, strict=False)
     ]
     steady_state += spec.safety.implied_probes()

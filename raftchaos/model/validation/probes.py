@@ -38,6 +38,8 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.validation.faults import ValidationContext, check_serializable, reject_nulls_and_references
 
 _DEFAULT_INTERVAL_SECONDS: Final = 1.0
+# By the rule of three, this many good checks rule out the default share of errors with 95% confidence.
+_CONCLUSIVE_CHECKS: Final = 3 / DEFAULT_ERROR_SHARE
 _HOOK_RETRY_SECONDS: Final = 5.0
 # The timeout of a probe until one is derived from its baseline. A language model may need this long for an answer.
 _BASELINE_TIMEOUT_SECONDS: Final = 30.0
@@ -80,14 +82,25 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
     return arguments if is_complete and len(context.problems.recorded) == initial_problem_count else None
 
 
-def resolve_probe(model: Probe, arguments: ProbeArguments, *, request_rate_matters: bool) -> ResolvedProbe:
+def may_hide_scattered_errors(step: ResolvedStep) -> bool:
+    """Return whether a step affects calls at random, and is so short that regular checks could miss its errors."""
+    probabilities = (fault.parameters.get("probability", 1) for fault in step.faults)
+    is_short = step.duration_seconds < _CONCLUSIVE_CHECKS * _DEFAULT_INTERVAL_SECONDS
+    return is_short and any(isinstance(probability, float) and 0 < probability < 1 for probability in probabilities)
+
+
+def resolve_probe(
+    model: Probe, arguments: ProbeArguments, *, request_rate_matters: bool, expects_scattered_errors: bool
+) -> ResolvedProbe:
     """Return a probe in the form that the replicated log stores.
 
     Args:
         request_rate_matters: Whether more requests would change what the experiment does or measures.
+        expects_scattered_errors: Whether `may_hide_scattered_errors` holds for any step.
     """
     parameters = arguments["parameters"]
     only_reads = model.type == "http" and parameters["method"] in ("GET", "HEAD") and not parameters.get("sequence")
+    allows_extra_checks = only_reads and model.interval_seconds is None and not request_rate_matters
     return ResolvedProbe(
         name=model.name,
         type=model.type,
@@ -98,7 +111,8 @@ def resolve_probe(model: Probe, arguments: ProbeArguments, *, request_rate_matte
         timeout_seconds=_BASELINE_TIMEOUT_SECONDS if model.timeout_seconds == "baseline" else model.timeout_seconds,
         derives_timeout=model.timeout_seconds == "baseline",
         interval_seconds=model.interval_seconds or _DEFAULT_INTERVAL_SECONDS,
-        allows_extra_checks=only_reads and model.interval_seconds is None and not request_rate_matters,
+        allows_extra_checks=allows_extra_checks,
+        expects_scattered_errors=allows_extra_checks and expects_scattered_errors,
         hiccup_seconds=model.hiccup_seconds,
         failure_threshold=model.failure_threshold,
         success_threshold=model.success_threshold,

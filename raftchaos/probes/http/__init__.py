@@ -5,4 +5,5 @@
 - `request_rendering` inserts secrets and captured values into a request. `captures` and `cookies` take values from a
   response, and `redaction` keeps them out of failure messages.
 - `response_checks` decides whether a response is good, and `response_shape` compares it with earlier ones.
+  `error_signs` finds the errors that a response reports despite its status.
 """

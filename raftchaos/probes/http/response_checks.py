@@ -9,7 +9,7 @@ user has said nothing. The baseline is the shape of the good responses before th
 | status class                                 | a `status`                                            |
 | redirect target                              | a `Location` header                                   |
 | media type                                   | a `Content-Type` header                               |
-| a reported error, an empty body, a prefix    | a `body` without `complete`                           |
+| a sign of an error, an empty body, a prefix  | a `body` without `complete`                           |
 | valid JSON, the end of a page or of a stream | (always compared)                                     |
 
 Until there is a baseline, a response needs a 2xx status, or must be the redirect with which a form confirms a
@@ -168,7 +168,7 @@ def _compare_with_baseline(
             return RedirectChanged(response.status, target, baseline.redirects)
     must_be_complete = expected.body is not None and expected.body.complete
     states_content = expected.body is not None and not must_be_complete
-    if not baseline.reports_error and (error := response_shape.error_indicator(response)):
+    if error := response_shape.compare_reported_errors(baseline, response):
         # A response that reports an error does not pretend to be complete, so the user's expectation alone decides.
         return None if states_content else error
     if target is not None or baseline.body is None:
@@ -177,7 +177,11 @@ def _compare_with_baseline(
         return failure
     if changed_media_type := response_shape.compare_media_type(baseline.body, response):
         return None if "content-type" in expected_headers else changed_media_type
+    if not states_content and (error := response_shape.compare_content(baseline, response)):
+        return error
     if failure := response_shape.compare_structure(baseline.body, response):
+        return failure
+    if failure := response_shape.compare_compression(baseline, response):
         return failure
     if must_be_complete and not response_shape.reveals_missing_content(baseline):
         raise ProbeUnavailableError(CompletenessUnknown())

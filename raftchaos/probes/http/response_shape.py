@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 import re
 import zlib
+from collections.abc import Iterator
 from typing import Final
 
 import msgspec
@@ -21,9 +22,11 @@ from raftchaos.model.state.response_shapes import (
     MAX_FINGERPRINT_LENGTH,
     MAX_LABEL_LENGTH,
     BodyShape,
+    ErrorSignKind,
     ResponseShape,
     matches_label,
 )
+from raftchaos.probes.http.error_signs import ErrorSign, signs_in_json, signs_in_page, signs_in_text
 from raftchaos.probes.response import HttpResponse
 
 REDIRECT_STATUSES: Final = frozenset({301, 302, 303, 307, 308})
@@ -49,13 +52,7 @@ _HTML_END: Final = "</html>"
 _HTML_TAIL_LENGTH: Final = 16_384
 """How much of a page's end is searched for its closing tag. Scripts and comments often follow the tag."""
 
-_ERROR_FIELDS: Final = ("error", "errors")
-_SUCCESS_FIELDS: Final = ("success", "ok")
-_ERROR_STATUS_VALUES: Final = (b'"error"', b'"fail"')
-"""The values of the field `status` that report an error in the JSend convention."""
-_EMPTY_JSON_VALUE: Final = re.compile(rb'null|false|0|""|\[\s*\]|\{\s*\}')
 _JSON_VALUE: Final = msgspec.json.Decoder(msgspec.Raw)
-_JSON_OBJECT: Final = msgspec.json.Decoder(dict[str, msgspec.Raw])
 
 _FINAL_EVENTS: Final = 3
 """The number of events at a stream's end among which its final event is sought. Statistics or pings may follow it."""
@@ -79,11 +76,15 @@ _CHECKSUM_MASK: Final = 0b11
 
 def shape_of(response: HttpResponse) -> ResponseShape:
     """Return the shape of a single response."""
-    reports_error = bool(error_indicator(response))
+    signs = 0
+    for sign in (*_reported_errors(response), *_signs_of_wrong_content(response)):
+        signs |= sign.kind.value
+    if response.is_compression_unfinished:
+        signs |= ErrorSignKind.UNFINISHED_COMPRESSION.value
     target = redirect_target(response)
     if target is not None:
-        return ResponseShape((response.status,), redirects=(target,), reports_error=reports_error)
-    return ResponseShape((response.status,), body=_body_shape(response), reports_error=reports_error)
+        return ResponseShape((response.status,), redirects=(target,), error_signs=signs)
+    return ResponseShape((response.status,), body=_body_shape(response), error_signs=signs)
 
 
 def _body_shape(response: HttpResponse) -> BodyShape:
@@ -168,40 +169,42 @@ def compare_media_type(baseline: BodyShape, response: HttpResponse) -> MediaType
     return MediaTypeChanged(media_type, baseline.media_types)
 
 
-def error_indicator(response: HttpResponse) -> ErrorInResponse | None:
-    """Return how a response reports an error apart from its status, or None if it does not.
+def compare_reported_errors(baseline: ResponseShape, response: HttpResponse) -> ErrorInResponse | None:
+    """Check that a response reports no error in its JSON, at the end of its stream, or in its redirect's query."""
+    return _first_new_sign(baseline, response, _reported_errors(response))
 
-    The indicators are conventional fields at the top level of a JSON body, an error event at the end of a stream, and
-    an `error` parameter in the target of a redirect.
-    """
+
+def compare_content(baseline: ResponseShape, response: HttpResponse) -> ErrorInResponse | None:
+    """Check that an error page, a login page or an error text has not replaced the usual content."""
+    return _first_new_sign(baseline, response, _signs_of_wrong_content(response))
+
+
+def _first_new_sign(
+    baseline: ResponseShape, response: HttpResponse, signs: Iterator[ErrorSign]
+) -> ErrorInResponse | None:
+    sign = next((sign for sign in signs if not baseline.error_signs & sign.kind), None)
+    return ErrorInResponse(response.status, sign.description) if sign else None
+
+
+def _reported_errors(response: HttpResponse) -> Iterator[ErrorSign]:
     if response.status in REDIRECT_STATUSES:
-        parameter = _ERROR_PARAMETER.search(response.headers.get("Location", ""))
-        return ErrorInResponse(response.status, f"?{parameter[1]}") if parameter else None
-    events = _events(response)
-    indicators = map(_event_error, events[-_FINAL_EVENTS:]) if events else [_json_error(response.text)]
-    indicator = next(filter(None, indicators), None)
-    return ErrorInResponse(response.status, indicator) if indicator else None
+        if parameter := _ERROR_PARAMETER.search(response.headers.get("Location", "")):
+            yield ErrorSign(ErrorSignKind.ERROR_PARAMETER, f"?{parameter[1]}")
+    elif events := _events(response):
+        for event in events[-_FINAL_EVENTS:]:
+            if _event_name(event) == _ERROR_EVENT:
+                yield ErrorSign(ErrorSignKind.ERROR_EVENT, _ERROR_EVENT)
+            yield from signs_in_json(_event_data(event))
+    else:
+        yield from signs_in_json(response.text)
 
 
-def _event_error(event: str) -> str | None:
-    return _ERROR_EVENT if _event_name(event) == _ERROR_EVENT else _json_error(_event_data(event))
-
-
-def _json_error(text: str) -> str | None:
-    """Return the field with which a JSON object reports an error, or None."""
-    try:
-        fields = _JSON_OBJECT.decode(text)
-    except (ValueError, RecursionError):
-        return None  # The text is not a JSON object, so it has no fields.
-    for name in _ERROR_FIELDS:
-        if name in fields and not _EMPTY_JSON_VALUE.fullmatch(bytes(fields[name])):
-            return f'"{name}"'
-    for name in _SUCCESS_FIELDS:
-        if name in fields and bytes(fields[name]) == b"false":
-            return f'"{name}": false'
-    if "status" in fields and bytes(fields["status"]) in _ERROR_STATUS_VALUES:
-        return f'"status": {bytes(fields["status"]).decode()}'
-    return None
+def _signs_of_wrong_content(response: HttpResponse) -> Iterator[ErrorSign]:
+    if response.status in REDIRECT_STATUSES:
+        return
+    yield from signs_in_text(response.text)
+    if "html" in _media_type(response):
+        yield from signs_in_page(response.text)
 
 
 # ---- Completeness
@@ -218,6 +221,13 @@ def compare_structure(baseline: BodyShape, response: HttpResponse) -> Incomplete
         return IncompleteBody("invalidJson")
     if baseline.end_marker and baseline.end_marker not in _end_markers(response):
         return IncompleteBody("missingEnd", baseline.end_marker)
+    return None
+
+
+def compare_compression(baseline: ResponseShape, response: HttpResponse) -> IncompleteBody | None:
+    """Check that a compressed body has its end, unless the service left that out before the faults too."""
+    if response.is_compression_unfinished and not baseline.error_signs & ErrorSignKind.UNFINISHED_COMPRESSION:
+        return IncompleteBody("unfinishedCompression")
     return None
 
 

@@ -333,10 +333,12 @@ class Iteration:
     def _update_login(self, login: _Login, failure: RequestFailure | None) -> None:
         if failure is None:
             self._session.record_pass(login)
-            # Some services replace the session cookie as it is used. Other cookies, such as a cart, are not shared.
-            login.state.cookies.adopt_changes(self._initial_state.cookies, self.sequence.state.cookies)
         elif _blames_client(self.sequence.response) and not isinstance(failure, SlowResponse):
             login.is_rejected = True
+            return
+        # Some services replace the session cookie as it is used, even if the request then fails. Other cookies, such as
+        # a cart, are not shared.
+        login.state.cookies.adopt_changes(self._initial_state.cookies, self.sequence.state.cookies)
 
     def name_request(self, failure: RequestFailure) -> RequestFailure | SequenceFailed:
         """Attribute a failure, such as a timeout, to the latest request if there are several."""

@@ -9,6 +9,7 @@ audit's settings.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import secrets
 import socket
 import ssl
@@ -92,6 +93,11 @@ class WriteAuditRecorder:
         self._write_store, self._read_store = _open_stores(load, self._audit_id, access, key, self.response_checker)
         self._started_at = asyncio.get_running_loop().time()
         self._verification_due = asyncio.Event()
+        self._last_number_under_faults = 0
+        self._recovery_deadline = 0.0
+        """The time of the event loop by which the store must have recovered."""
+        self._has_recovered = asyncio.Event()
+        """Set when a write that began after the faults has been confirmed."""
         self._has_confirmed_write = False
         self._is_finished = False
         self._pending_report: Callable[[], WriteAuditStatus] | None = None
@@ -101,7 +107,9 @@ class WriteAuditRecorder:
     def update(self, assignment: WriteAuditRequest) -> None:
         """Apply the latest assignment from the main process. Its `is_due` flag means that the faults have ended."""
         self._sender_count = max(self._sender_count, assignment.sender_count)
-        if assignment.is_due:
+        if assignment.is_due and not self._verification_due.is_set():
+            self._last_number_under_faults = self._write_log.last_number
+            self._recovery_deadline = asyncio.get_running_loop().time() + assignment.recovery_seconds
             self._verification_due.set()
 
     def take_report(self) -> WriteAuditStatus | None:
@@ -146,12 +154,15 @@ class WriteAuditRecorder:
             confirmed).
         """
         number = self._write_log.begin_write(self._elapsed_seconds())
+        is_after_faults = self._verification_due.is_set()
         is_confirmed = False  # A canceled write is recorded as unconfirmed.
         try:
             status, failure = await self._write_with_retries(number)
             is_confirmed = failure is None
         finally:
             self._write_log.end_write(number, self._elapsed_seconds(), confirmed=is_confirmed)
+        if is_confirmed and is_after_faults:
+            self._has_recovered.set()
         self._report_progress(failure)
         return status, failure
 
@@ -178,9 +189,13 @@ class WriteAuditRecorder:
     # ---- Verification after the faults
 
     async def run(self) -> None:
-        """Verify the writes once the faults have ended. Then wait until canceled, and close the connections."""
+        """Verify the writes once the store has recovered. Then wait until canceled, and close the connections."""
         try:
             await self._verification_due.wait()
+            # A store that does not recover is reported by the load's recovery check, but its records are still read.
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(self._recovery_deadline):
+                    await self._has_recovered.wait()
             await asyncio.sleep(self._audit_spec.settle_seconds)
             last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
             overflow_failure = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
@@ -202,7 +217,7 @@ class WriteAuditRecorder:
         A write may take time to become visible, for example while it is in a queue or on its way to a replica. Missing
         records therefore count as lost only if another read finds at least as many missing. If the audit has a separate
         read URL, the second read is delayed by `settle_seconds`, so that even the last write has that long to become
-        visible.
+        visible. As long as no write from after the faults is visible, the store has until the end of its recovery time.
         """
         confirmed_count = self._write_log.count_confirmed(last_number)
         failure: ProbeFailure = ReadBackTimeout()
@@ -210,17 +225,23 @@ class WriteAuditRecorder:
             return None, NothingToVerify(self._write_failure)
         previous_findings: WriteAuditFindings | None = None
         settle_seconds = self._audit_spec.settle_seconds if self._audit_spec.read else 0.0
+        now = asyncio.get_running_loop().time
+        deadline = max(now(), self._recovery_deadline) + self._assignment.read_timeout_seconds + settle_seconds
         try:
-            async with asyncio.timeout(self._assignment.read_timeout_seconds + settle_seconds):
+            async with asyncio.timeout_at(deadline):
                 while True:
                     try:
                         findings, highest_number = await self._read_back(last_number)
                     except _STORE_ERRORS as error:
                         failure = ReadBackFailed(_store_failure(error, self._load.timeout_seconds))
                     else:
-                        if not findings.lost.count or (
+                        may_be_recovering = (
+                            highest_number <= self._last_number_under_faults and now() < self._recovery_deadline
+                        )
+                        is_stable = (
                             previous_findings is not None and findings.lost.count >= previous_findings.lost.count
-                        ):
+                        )
+                        if not findings.lost.count or (is_stable and not may_be_recovering):
                             break
                         if previous_findings is None:
                             await asyncio.sleep(settle_seconds)

@@ -52,7 +52,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     ),
     (
         probe_failures.ErrorInResponse(200, '"errors"'),
-        'got status 200 with "errors"; before the fault, no response had an error',
+        'got status 200 with "errors"; before the fault, no response was like that',
     ),
     (
         probe_failures.HeaderMismatch("Server", (), ("nginx*", "envoy")),

@@ -72,6 +72,11 @@ def compare(
     return failure
 
 
+def html(title: str, body: str = "") -> HttpResponse:
+    return page(f"<html><title>{title}</title><body>{body}</body></html>", HTML)
+
+
+PASSWORD_FIELD = "<INPUT name=secret type='password'>"
 WORD = 'data: {"text": "a"}'
 START = "event: message_start\ndata: {}"
 DELTA = "event: content_block_delta\ndata: {}"
@@ -115,12 +120,40 @@ def test_a_changed_shape_is_a_failure(before: HttpResponse, during: HttpResponse
     assert compare([before], during) == failure
 
 
+DISGUISED_ERRORS = {
+    "title": (html("Shop"), html("Database Error")),
+    "heading": (html("Shop", "<h1>Cart</h1>"), html("Shop", '<h1 class="big">Something went wrong</h1>')),
+    "login page": (html("Shop"), html("Shop", PASSWORD_FIELD)),
+    "error page with the usual login box": (html("Shop", PASSWORD_FIELD), html("Error", PASSWORD_FIELD)),
+    "text": (page("17 orders"), page("ERROR: could not connect")),
+    "code": (data({"code": 0, "msg": "ok", "data": [1]}), data({"code": 50001, "msg": "busy", "data": None})),
+    "error code": (data({"errcode": 0, "errmsg": "ok"}), data({"errcode": -1, "errmsg": "busy"})),
+    "capitals": (data({"Success": True}), data({"Success": False})),
+    "health": (data({"status": "UP"}), data({"status": "DOWN"})),
+    "only a message": (data({"items": []}), data({"message": "Internal server error"})),
+    "beside a usual sign": (data({"ok": True, "errors": 3}), data({"ok": False, "errors": 3})),
+}
+
+
+@pytest.mark.parametrize(("before", "during"), DISGUISED_ERRORS.values(), ids=DISGUISED_ERRORS)
+def test_an_error_with_the_usual_status_and_type_is_a_failure(before: HttpResponse, during: HttpResponse) -> None:
+    assert isinstance(compare([before], during), ErrorInResponse)
+    assert compare([before, during], during) is None
+    assert compare([before], during, ResponseExpected(body=BodyExpected(matches="."))) is None
+
+
 HARMLESS = {
     "same class": ([data({})], data({})._replace(status=202)),
     "other id": ([redirect("/orders/17?token=a")], redirect("/orders/xKfjeUa/?token=b", 302)),
     "id without digits": ([redirect("/orders/a7k2p0")], redirect("/orders/qhzkwe")),
     "other replica": ([redirect("http://10.0.0.1:80/orders")], redirect("http://10.0.0.2:80/orders")),
     "other slug": ([redirect(f"/posts/{word}") for word in ("ant", "bee", "cat", "dog")], redirect("/posts/eel")),
+    "note about a fallback": ([html("Shop")], html("Shop", "<h1>Shop</h1><p>Error: no recommendations</p>")),
+    "login box as usual": ([html("Shop", PASSWORD_FIELD)], html("Cart", PASSWORD_FIELD)),
+    "page about errors": ([html("Error tracker")], html("Error tracker: no entries")),
+    "fallback with a message": ([data({"items": [1]})], data({"items": [], "message": "database error"})),
+    "queued": ([data({"id": 1})], data({"message": "queued"})),
+    "code that is data": ([data({"code": 212})], data({"code": 503})),
     "second shape": ([data([]), redirect("/orders")], redirect("/orders")),
     "fallback": ([page(ANSWER)], page("Please ask again")),
     "fallback at the end": ([page(ANSWER * 9 + "similar: ant, bee, cat")], page(ANSWER * 9 + "similar: none")),
@@ -190,7 +223,10 @@ def test_a_wildcard_matches_no_login_page_or_error_page(target: str) -> None:
     assert compare(pastes, redirect(target)) == RedirectChanged(303, target, ("/*",))
 
 
-@pytest.mark.parametrize(("length", "failure"), [(0, IncompleteBody("empty")), (60, IncompleteBody("invalidJson"))])
+@pytest.mark.parametrize(
+    ("length", "failure"),
+    [(0, IncompleteBody("empty")), (60, IncompleteBody("invalidJson")), (-4, IncompleteBody("unfinishedCompression"))],
+)
 async def test_a_compressed_body_that_ends_early_is_a_failure(length: int, failure: IncompleteBody) -> None:
     numbers = list(range(100))
     body = gzip.compress(json.dumps(numbers).encode())[:length]
@@ -225,7 +261,7 @@ def test_a_shape_stays_small() -> None:
     label = "x" * response_shapes.MAX_LABEL_LENGTH
     labels = (label,) * response_shapes.MAX_VARIANTS
     body = BodyShape(labels, True, True, label, MAX_INT64, "0" * response_shapes.MAX_FINGERPRINT_LENGTH)
-    largest = (ResponseShape(merged.statuses, labels, body, True, MAX_INT64),)
+    largest = (ResponseShape(merged.statuses, labels, body, MAX_INT64, MAX_INT64),)
     assert (
         len(pack(TaskBaselines((largest, *[()] * limits.MAX_PROBES), ((),) * limits.MAX_LOADS)))
         <= response_shapes.MAX_SHAPE_BYTES

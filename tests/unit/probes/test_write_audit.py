@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import re
 import struct
 import tracemalloc
@@ -126,6 +127,52 @@ async def test_the_last_write_gets_the_full_settle_time(orders: Orders) -> None:
     orders.page = page
     load = replace(load_of(orders, ""), ledger=WriteAuditSpec(read=f"{orders.url}/orders", settle_seconds=0.3))
     assert anomaly_ranges(await write_and_verify(load)) == [(), (), (), ()]
+
+
+@contextlib.asynccontextmanager
+async def audit_after_faults(orders: Orders, recovery_seconds: float) -> AsyncIterator[recorder.WriteAuditRecorder]:
+    """Run an audit that made five writes before its faults ended."""
+    request = WriteAuditRequest(load_of(orders, "/orders?name={record}"), 1, False, 20.0, recovery_seconds)
+    audit = recorder.WriteAuditRecorder(request, DirectAccess(ProbePolicy()), lambda: True)
+    task = asyncio.create_task(audit.run())
+    try:
+        for _ in range(5):
+            await audit.write()
+        audit.update(replace(request, is_due=True))
+        yield audit
+    finally:
+        task.cancel()
+        await asyncio.wait([task])
+
+
+async def final_report(audit: recorder.WriteAuditRecorder) -> WriteAuditStatus:
+    await until(lambda: audit._is_finished)
+    report = audit.take_report()
+    assert report is not None
+    return report
+
+
+async def test_a_write_that_is_lost_as_the_store_recovers_is_found(orders: Orders) -> None:
+    orders.behavior = lambda count: (1, 201) if count <= 5 else (0, 503 if count <= 25 else 201)
+    async with audit_after_faults(orders, 1) as audit:
+        for _ in range(21):
+            await audit.write()
+        assert anomaly_ranges(await final_report(audit))[0] == ((26, 26),)
+
+
+async def test_writes_in_a_queue_are_not_lost_while_its_consumer_may_still_recover(orders: Orders) -> None:
+    read_numbers = itertools.count()
+    orders.page = lambda: slice(3 if next(read_numbers) < 40 else None)
+    async with audit_after_faults(orders, 30) as audit:
+        await audit.write()
+        assert anomaly_ranges(await final_report(audit)) == [(), (), (), ()]
+
+
+async def test_a_loss_is_reported_without_delay_if_later_writes_are_visible(orders: Orders) -> None:
+    orders.behavior = lambda count: (int(count != 4), 201)
+    async with audit_after_faults(orders, 3600) as audit:
+        await audit.write()
+        assert anomaly_ranges(await final_report(audit))[0] == ((4, 4),)
 
 
 @pytest.mark.parametrize(

@@ -155,6 +155,11 @@ def test_an_exited_process_is_not_mistaken_for_a_missing_reconnect() -> None:
     assert diagnoses_of(report) == [diagnoses.ProcessExited(*SUBJECT, came_back=False)]
 
 
+def test_a_process_that_is_back_but_fails_is_not_said_to_refuse_connections_still() -> None:
+    report = database_report(REFUSED, status(500), queries_afterward=Queries(10))
+    assert diagnoses_of(report) == [diagnoses.ProcessExited(*SUBJECT, came_back=True)]
+
+
 def test_the_service_is_not_blamed_for_a_fault_in_front_of_it() -> None:
     report = database_report(REFUSED, proxy_address="0.0.0.0:3000")
     assert diagnoses_of(report) == [diagnoses.FaultInFront("GET /issues", (), "db")]
