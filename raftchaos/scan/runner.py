@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from enum import Enum, auto
 from typing import Final
 
 import msgspec
@@ -39,6 +40,16 @@ _LATE_EXIT_SECONDS: Final = 1.5
 """How long a reproduction waits for an exit that was noticed only after the service had seemed to recover."""
 
 
+class _Reproduction(Enum):
+    """The result of an attempt to reproduce a weakness."""
+
+    CONFIRMED = auto()
+    REFUTED = auto()
+    """The faults took effect again, and the check saw no weakness."""
+    INCONCLUSIVE = auto()
+    """The control failed, the faults did not take effect, or the check saw another weakness."""
+
+
 class Scanner:
     """A scan of a service.
 
@@ -68,7 +79,7 @@ class Scanner:
         self._canceled = asyncio.Event()
         self._finished_trials = 0
         self._last_observation: Observation | None = None
-        self._failed_reproductions: Counter[tuple[str, Stage]] = Counter()
+        self._failed_reproductions: dict[tuple[str, Stage], list[_Reproduction]] = defaultdict(list)
 
     def cancel(self) -> None:
         """Make `run` stop, and return what it has found so far."""
@@ -202,14 +213,17 @@ class Scanner:
         trial = observation.trial
         key = fingerprint(check.name, trial, weakness)
         is_confirmed = key in self._conclusions.findings
-        if not is_confirmed and self._failed_reproductions[key, trial.stage] < _MAX_FAILED_REPRODUCTIONS:
-            is_confirmed = await self._reproduce(check, observation, key, max(grace_seconds, weakness.grace_seconds))
+        failures = self._failed_reproductions[key, trial.stage]
+        if not is_confirmed and len(failures) < _MAX_FAILED_REPRODUCTIONS:
+            reproduction = await self._reproduce(check, observation, key, max(grace_seconds, weakness.grace_seconds))
+            is_confirmed = reproduction is _Reproduction.CONFIRMED
             if not is_confirmed:
-                self._failed_reproductions[key, trial.stage] += 1
+                failures.append(reproduction)
         if is_confirmed:
             self._report(check, observation, weakness)
             return False
-        if weakness.grace_seconds:
+        # A weakness that disappears when the service is given more time was only a delay.
+        if weakness.grace_seconds and failures[-1] is _Reproduction.REFUTED:
             return True
         self._conclusions.add_not_reached(NotReachedReason.NOT_REPRODUCED, [check.name], trial)
         return False
@@ -217,22 +231,25 @@ class Scanner:
     def _weakness(self, check: Check, observation: Observation) -> Weakness | None:
         return check.judge(observation, self._knowledge.profiles[observation.trial.request], self._knowledge)
 
-    async def _reproduce(self, check: Check, observation: Observation, key: str, grace_seconds: float) -> bool:
-        """Return whether a control without the faults goes well, and the same weakness then shows again."""
+    async def _reproduce(self, check: Check, observation: Observation, key: str, grace_seconds: float) -> _Reproduction:
+        """Confirm a weakness if a control without the faults goes well, and the same weakness then shows again."""
         trial = observation.trial
         control = await self._trial_runner.run(replace(trial, faults=()))
         if not (control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)):
-            return False
+            return _Reproduction.INCONCLUSIVE
         if check.name is CheckName.TIMEOUT and observation.was_repeated:
-            return True
+            return _Reproduction.CONFIRMED
         for _ in range(2):
             started_at = now()
-            weakness = self._weakness(check, await self._run_until_effective(trial, grace_seconds))
+            repetition = await self._run_until_effective(trial, grace_seconds)
+            weakness = self._weakness(check, repetition)
+            if weakness is None and repetition.took_effect:
+                return _Reproduction.REFUTED
             if weakness is None or fingerprint(check.name, trial, weakness) != key:
-                return False
+                return _Reproduction.INCONCLUSIVE
             if now() - started_at >= _QUICK_TRIAL_SECONDS:
                 break
-        return True
+        return _Reproduction.CONFIRMED
 
     async def _run_until_effective(self, trial: Trial, grace_seconds: float) -> Observation:
         for _ in range(MAX_ATTEMPTS):

@@ -200,6 +200,8 @@ class Scan:
             not_reached=(*result.not_reached, *self._not_reached),
             untouched=self.untouched(),
         )
+        if self.result.is_complete and self._has_skipped_named_request(self.result):
+            self.result = replace(self.result, stopped_by=NotReachedReason.REQUEST_FAILS)
         fingerprints = (finding.fingerprint for finding in result.findings)
         storage_error = None
         try:
@@ -207,10 +209,15 @@ class Scan:
         except RaftchaosError as error:
             storage_error = error
         self.end_error = session.end_error or storage_error
-        if session.end_error is not None and self.result.is_complete:
+        if session.end_error is not None and result.is_complete:
             # The task ended during the last trial, whose faults may therefore have been missing.
             self.result = replace(self.result, stopped_by=NotReachedReason.CANCELED)
         return self.result
+
+    def _has_skipped_named_request(self, result: ScanResult) -> bool:
+        """Return whether a request of the user fails without faults. One that is built from OpenAPI is only a guess."""
+        names = {request.name for request in with_unique_names(self._declared)}
+        return any(request.name in names and not request.normal_outcome.is_good for request in result.requests)
 
     # ---- Before the first fault
 

@@ -297,7 +297,7 @@ class ScanResult(Record, frozen=True):
     trials: Count = 0
     duration_seconds: Finite = 0.0
     stopped_by: NotReachedReason | None = None
-    """Why the scan ended before it had run all of its trials, or None if it ran them all."""
+    """Why the scan ended early or had to leave out a request that the user named, or None if it is complete."""
 
     @property
     def is_complete(self) -> bool:

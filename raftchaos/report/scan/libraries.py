@@ -53,7 +53,8 @@ _REDIS_LIBRARIES: Final = (
     Library(
         r"node-redis",
         ClientAdvice(
-            timeout="In node-redis, set `socket.socketTimeout`, with a shorter `pingInterval` for idle connections.",
+            timeout="In node-redis, set `socket.socketTimeout`, with a shorter `pingInterval` for idle connections. "
+            "Also set `socket.reconnectStrategy`, because the default one does not reconnect after a timeout.",
             reconnect="In node-redis, let `socket.reconnectStrategy` always return a delay.",
             exit="In node-redis, add a listener with `client.on('error', ...)`.",
             retries="In node-redis, return growing delays from `socket.reconnectStrategy`.",
@@ -78,7 +79,7 @@ _REDIS_LIBRARIES: Final = (
         r"lettuce",
         ClientAdvice(
             timeout="In Lettuce, set `ClientOptions.timeoutOptions` to `TimeoutOptions.enabled(duration)`.",
-            duplicate_write="Lettuce repeats commands after it reconnects: exclude this one with `replayFilter`.",
+            duplicate_write="Lettuce repeats commands after it reconnects: exclude this one with `replayFilter` (6.6).",
         ),
     ),
 )

@@ -18,6 +18,7 @@ from raftchaos.report.text import as_sentence, count_of, format_duration
 
 _EARLY_ENDINGS: Final = {
     NotReachedReason.OUT_OF_TIME: "ran out of time",
+    NotReachedReason.REQUEST_FAILS: "left out a request that fails even without faults",
     NotReachedReason.SERVICE_DOWN: "ended early, because the service was down",
 }
 

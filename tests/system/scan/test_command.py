@@ -133,6 +133,13 @@ def test_a_service_without_dependencies_does_not_pass(project: Project, peer: st
     assert not project.processes()
 
 
+def test_a_named_request_that_fails_without_faults_keeps_the_scan_from_passing(project: Project, peer: str) -> None:
+    urls = ["--url", f"{project.origin}/account", "--url", "/missing"]
+    accept_all = ["--accepted", "accepted.yaml", "--update-accepted"]
+    report = project.scan(peer, "--timeout", "1", *urls, *accept_all, "--", *project.service, code=4)
+    assert report["result"]["stoppedBy"] == "request_fails"
+
+
 def test_a_dry_run_lists_the_operations_of_the_service_and_the_targets(project: Project, peer: str) -> None:
     url = f"{project.origin}/openapi.json"
     plan = project.scan(peer, "--dry-run", "--openapi", url, "--", *project.service, code=0)

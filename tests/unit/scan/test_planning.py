@@ -94,6 +94,12 @@ def test_a_command_gets_its_slowest_trial_last():
     assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "postgresql_error", "blackhole"]
 
 
+def test_every_check_that_a_command_does_not_get_is_listed():
+    schedule = Schedule(knowledge_of(profile("pytest", [call("postgresql", "INSERT orders")])))
+    tried = {check for (planned,) in drain(schedule) for check in planned.checks}
+    assert {entry.check for entry in schedule.impossible} == set(CheckName) - tried
+
+
 def test_one_root_cause_is_one_finding_and_what_was_not_reached_has_not_passed():
     conclusions = Conclusions()
     for request in (PRODUCT, CART):

@@ -219,6 +219,26 @@ async def test_a_pool_that_only_concurrent_requests_fill_is_found_to_keep_broken
     assert fingerprints(result) == {"recovery:a:later_requests_failed"}
 
 
+async def test_a_swallowed_error_whose_reproduction_misses_the_call_has_not_passed(dependencies: Dependencies) -> None:
+    has_swallowed = False
+
+    async def order() -> int:
+        nonlocal has_swallowed
+        selections = [fault.parameters.get("call") for fault in dependencies.faults if fault.type == "reset_peer"]
+        is_reset = any(selection and not selection.get("count") for selection in selections)
+        if is_reset and has_swallowed:
+            return 503
+        is_stored = await dependencies.call("a")
+        has_swallowed |= is_reset
+        return 200 if is_stored or is_reset else 503
+
+    result = await Scanner(dependencies, [Endpoint("POST /orders", order, writes=True)], settings=SETTINGS).run()
+
+    assert has_swallowed
+    assert result.findings == ()
+    assert PassedCheck(CheckName.SWALLOWED_ERROR, "POST /orders", "a") not in result.passed
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await Scanner(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()

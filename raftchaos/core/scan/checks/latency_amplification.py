@@ -16,6 +16,7 @@ from raftchaos.core.scan.trials import Observation, Stage, Trial
 from raftchaos.model.scan.calls import Call
 from raftchaos.model.scan.results import (
     CheckName,
+    NotReachedReason,
     SequentialCalls,
     Severity,
 )
@@ -29,7 +30,9 @@ _ADDED_LATENCY_SECONDS: Final = 0.02
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
     # A command stands for an unknown number of requests, so the number of its calls means nothing.
-    if profile.is_concurrent and sum(call.count for call in profile.calls_to(dependency)) >= _MIN_SEQUENTIAL_CALLS:
+    if not profile.is_concurrent:
+        yield NotReachedReason.NOT_CONCURRENT
+    elif sum(call.count for call in profile.calls_to(dependency)) >= _MIN_SEQUENTIAL_CALLS:
         fault = TrialFault("latency", dependency, "latency", {"latencyMs": 1000 * _ADDED_LATENCY_SECONDS})
         yield Trial(profile.name, dependency, (fault,), Stage.SLOW)
 

@@ -49,6 +49,8 @@ _RETRY_GRACE_SECONDS: Final = 1.5
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
     if not _confirms_write(profile):
+        if not profile.is_concurrent:
+            yield NotReachedReason.NOT_CONCURRENT
         return
     if is_unreadable(profile, dependency):
         yield NotReachedReason.UNREADABLE_PROTOCOL

@@ -16,6 +16,7 @@ from raftchaos.core.scan.trials import Observation, Procedure
 from raftchaos.model.scan.results import (
     CheckName,
     MisleadingStatus,
+    NotReachedReason,
     Severity,
 )
 
@@ -26,7 +27,9 @@ _RETRYABLE_STATUSES: Final = frozenset(
 
 
 def plan(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Plan:
-    if profile.outcome.status is not None:
+    if not profile.is_concurrent:
+        yield NotReachedReason.NOT_CONCURRENT
+    elif profile.outcome.status is not None:
         yield faults.outage(profile, [dependency])
 
 
