@@ -2,7 +2,8 @@
 
 The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
 user's service is connected to the peer's proxies. Until the user has been told about it, the peer is *provisional*: it
-stops if the command fails, is interrupted or is killed.
+stops if the command fails, is interrupted or is killed. Other commands may have begun to use it by then, so it waits
+for them to end: each one holds a shared lock (`_open_usage_lock`), and stopping takes the exclusive lock.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
@@ -105,7 +106,11 @@ def _find_or_start_peer(
     config_option = "" if config is None else f" --config {shlex.quote(str(config))}"
     start_command = f"`raftchaos peer{config_option}`"
     with _startup_lock():
+        # This waits for a provisional peer that is stopping, which must not be mistaken for a running one.
+        usage_lock = _open_usage_lock(settings.listen)
+        fcntl.flock(usage_lock, fcntl.LOCK_SH)
         if _is_listening(settings.listen):
+            click.get_current_context().call_on_close(lambda: os.close(usage_lock))
             # A peer locks its data directory. If the configured directory is unlocked, a different peer is listening.
             if config is not None and find_socket(settings.listen) and not is_locked(settings.data_dir / "lock"):
                 raise Conflict(
@@ -117,6 +122,7 @@ def _find_or_start_peer(
             if config is not None and find_socket(settings.listen):
                 _check_proxies(settings, config)
             return settings.listen
+        os.close(usage_lock)
         if was_killed(settings.listen):
             raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {start_command}")
         if no_start_reason:
@@ -196,6 +202,33 @@ def _startup_lock() -> Iterator[None]:
         os.close(lock)
 
 
+def _open_usage_lock(listen: str) -> int:
+    """Open the lock file of the commands that use the peer at this address, other than the one that started it."""
+    from raftchaos.files import open_lock
+    from raftchaos.identity.unix_socket import runtime_directory
+
+    return open_lock(runtime_directory() / f"using-{parse_address(listen)[1]}")
+
+
+def wait_until_unused(listen: str) -> None:
+    """Wait until no command uses the peer at this address. New commands then wait until this process has exited."""
+    fcntl.flock(_open_usage_lock(listen), fcntl.LOCK_EX)
+
+
+def _stop_if_unused(process: spawn.Process, listen: str) -> None:
+    """Stop a provisional peer and wait for its exit. If other commands are using it, it stops by itself after them."""
+    from raftchaos.subprocesses.local_peer import STOP_TIMEOUT
+
+    usage_lock = _open_usage_lock(listen)
+    try:
+        with contextlib.suppress(BlockingIOError, TimeoutExpired):
+            fcntl.flock(usage_lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            process.terminate()
+            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find the peer's ports in use.
+    finally:
+        os.close(usage_lock)
+
+
 def _is_listening(listen: str) -> bool:
     """Return whether any process accepts connections at this address, even one that is not a peer."""
     with contextlib.suppress(OSError), socket.create_connection(parse_address(listen), 1):
@@ -243,7 +276,7 @@ def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool) -
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
-    from raftchaos.subprocesses.local_peer import READY_TIMEOUT, STOP_TIMEOUT, responds_ok
+    from raftchaos.subprocesses.local_peer import READY_TIMEOUT, responds_ok
 
     arguments = ["-m", "raftchaos.cli.main", "peer", "--provisional"]
     if not for_scan:
@@ -279,12 +312,12 @@ def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool) -
             process.stdin.write(b"keep")
     # This includes Ctrl-C. The user has not been told about the peer yet, so it must not be left running.
     except BaseException:
-        process.terminate()
-        with contextlib.suppress(TimeoutExpired):
-            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find the peer's ports in use.
+        _stop_if_unused(process, settings.listen)
         raise
     finally:
         process.stdin.close()
+    if process.poll() is not None:
+        return
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
     detail = f": {proxy_list}" if proxy_list else ""
     message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"

@@ -99,7 +99,7 @@ def _experiment_text(
 
 
 def _instructions(file: Path, sources: Mapping[str, RequestSource], secrets: Secrets) -> Iterator[str]:
-    run_command = f"raftchaos run {shlex.quote(str(file))}"
+    run_command = f"raftchaos run --wait {shlex.quote(str(file))}"
     if any(isinstance(source, CommandSource) for source in sources.values()):
         yield (
             "A peer cannot run your tests, so this experiment only injects the faults. Start the tests with `raftchaos "

@@ -128,12 +128,17 @@ def command(config: Path | None, for_run: bool, provisional: bool, **flags: obje
     from raftchaos.peer import run_peer
 
     if provisional:
-        threading.Thread(target=_stop_unless_kept, name="provisional", daemon=True).start()
+        threading.Thread(target=_stop_unless_kept, args=[settings.listen], name="provisional", daemon=True).start()
     # With `eager`, the peer starts its child processes right away instead of on demand.
     return run_peer(settings, eager=for_run)
 
 
-def _stop_unless_kept() -> None:
+def _stop_unless_kept(listen: str) -> None:
     """Stop this peer if the command that started it ends without keeping it (see `raftchaos.cli.local_peer`)."""
+    from raftchaos.cli.local_peer import wait_until_unused
+
     if not os.read(sys.stdin.fileno(), 1):
-        os.kill(os.getpid(), signal.SIGTERM)
+        try:
+            wait_until_unused(listen)
+        finally:
+            os.kill(os.getpid(), signal.SIGTERM)

@@ -333,13 +333,13 @@ def _show_partial_result(scan: Scan, options: _Options, accepted: Sequence[Accep
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:
-    from raftchaos.report.scan.coverage import describe_destination, describe_not_reached
+    from raftchaos.report.scan.coverage import describe_destinations, describe_not_reached
 
     skipped = scan.skipped_requests()
     sections = {
         "Requests": list(scan.sources),
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
-        "Not touched": list(map(describe_destination, scan.untouched())),
+        "Not touched": list(describe_destinations(scan.untouched())),
         "Not reached": list(describe_not_reached(skipped)),
     }
     lines = []

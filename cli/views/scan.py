@@ -17,7 +17,7 @@ from raftchaos.cli.views.output import can_redraw, colorize, escape, output_widt
 from raftchaos.cli.views.progress import progress_bar
 from raftchaos.model.scan import progress
 from raftchaos.model.scan.results import Need, Severity
-from raftchaos.report.scan.coverage import describe_destination
+from raftchaos.report.scan.coverage import describe_destinations
 from raftchaos.report.scan.findings import check_label, finding_title
 from raftchaos.report.scan.summary import acceptance_notes, new_findings
 from raftchaos.report.text import count_of
@@ -103,7 +103,7 @@ class ScanDisplay:
         for dependency in event.dependencies:
             address = _one_line(addresses.get(dependency.name, ""))
             lines.append(f"  {_one_line(dependency.name):{name_width}}{_COLUMN_GAP}{address}".rstrip())
-        if untouched := [describe_destination(destination) for destination in self._untouched()]:
+        if untouched := describe_destinations(self._untouched()):
             lines.append("Not touched:")
             lines += [line for text in _shortened(untouched) for line in _wrap(text, "  ", "    ")]
         return lines

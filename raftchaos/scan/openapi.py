@@ -253,7 +253,7 @@ class _RequestBuilder:
 
     def _path_value(self, parameter: Json) -> Any:
         """Return the value of a path parameter. Only a read may guess the identifier 1."""
-        schema = self._schema_of(parameter)
+        schema = self._flatten(self._schema_of(parameter))
         if stated_values := self._stated_values(parameter) or self._stated_values(schema):
             return self._copy(stated_values[0])
         if self._operation.method not in SAFE_METHODS:
@@ -373,6 +373,8 @@ class _RequestBuilder:
                 return _generate_number(schema)
             case "boolean":
                 return True
+            case "array" if "prefixItems" in schema:
+                return [self._generate(element) for element in _as_list(schema["prefixItems"])]
             case "array":
                 return [self._generate(schema.get("items")) for _ in range(_minimum_length(schema, "minItems"))]
             case "file":
@@ -416,6 +418,12 @@ def _generate_number(schema: Json) -> float:
         number = max(number, exclusive_minimum + 1)
     if (maximum := _number_at(schema, "maximum")) is not None:
         number = min(number, maximum)
+    exclusive_maximum = maximum if schema.get("exclusiveMaximum") is True else _number_at(schema, "exclusiveMaximum")
+    if exclusive_maximum is not None and number >= exclusive_maximum:
+        number = exclusive_maximum - 1
+        lower_bound = minimum if exclusive_minimum is None else exclusive_minimum
+        if lower_bound is not None and number <= lower_bound and schema.get("type") != "integer":
+            number = (lower_bound + exclusive_maximum) / 2
     return int(number) if number == int(number) else number
 
 

@@ -40,11 +40,14 @@ def targets(profile: RequestProfile, dependency: str) -> list[DistinctCall]:
 
 
 def sample_of_targets(profile: RequestProfile, dependency: str) -> list[DistinctCall]:
-    """Return a few of the `targets`, evenly spread from the first to the last. For a command, return the first."""
+    """Return a few of the `targets`, evenly spread from the first to the last.
+
+    The first one alone would not do for a test command, where it usually comes from a fixture with its own client.
+    """
     calls = targets(profile, dependency)
-    if not calls or not profile.is_concurrent:
-        return calls[:1]
-    size = _HTTP_SAMPLE_SIZE if calls[0].protocol in HTTP_PROTOCOLS else _SAMPLE_SIZE
+    if not calls:
+        return []
+    size = _HTTP_SAMPLE_SIZE if profile.is_concurrent and calls[0].protocol in HTTP_PROTOCOLS else _SAMPLE_SIZE
     if len(calls) <= size:
         return calls
     return [calls[position * (len(calls) - 1) // (size - 1)] for position in range(size)]

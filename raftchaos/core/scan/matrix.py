@@ -10,6 +10,7 @@ from raftchaos.core.scan.knowledge import Knowledge, PastTrial
 from raftchaos.core.scan.learning import RequestProfile
 from raftchaos.core.scan.minimal_sets import FaultSet, SearchState, SetResult, search_minimal_sets
 from raftchaos.core.scan.trials import Stage, Trial
+from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.scan.results import DependencyNeed, Need
 
 _MAX_SIMULTANEOUS_OUTAGES: Final = 2
@@ -28,7 +29,10 @@ def needs(profile: RequestProfile, dependencies: Sequence[str], knowledge: Knowl
     row: list[DependencyNeed] = []
     for dependency in dependencies:
         past = outages.get((dependency,))
-        if past is not None:
+        if past is not None and past.outcome.kind is OutcomeKind.NO_RESPONSE and not profile.is_concurrent:
+            # A command need not be hanging: each of its many tests may fail only after its retries.
+            row.append(DependencyNeed(dependency, Need.REQUIRED))
+        elif past is not None:
             row.append(
                 DependencyNeed(dependency, Need.OPTIONAL if past.outcome.is_good else Need.REQUIRED, past.outcome)
             )

@@ -16,7 +16,7 @@ from raftchaos.model.scan.results import (
     ScanResult,
     UntouchedDestination,
 )
-from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
+from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 from raftchaos.report.scan.findings import check_label, describe_outcome, request_label, without_backticks
 from raftchaos.report.text import as_sentence, format_names
 
@@ -26,6 +26,8 @@ _NEED_LABELS: Final = {
     Need.UNUSED: "-",
     Need.NOT_TRIED: "not tried",
 }
+_MAX_LISTED_OWN_PORTS: Final = 2
+"""A service may have a helper or two on fixed ports, which the user will recognize."""
 _LEGEND: Final = "A request fails without a required dependency, and works without an optional one."
 
 _NOT_REACHED_REASONS: Final = {
@@ -115,7 +117,21 @@ def _distinct_names(names: Iterable[str]) -> str:
     return format_names([name for name in dict.fromkeys(names) if name])
 
 
-def describe_destination(destination: UntouchedDestination) -> str:
-    """Return a destination that got no faults, with the reason."""
+def describe_destinations(destinations: Sequence[UntouchedDestination]) -> tuple[str, ...]:
+    """Return sentences about the destinations that got no faults, beginning with those that the user can allow.
+
+    The command's own ports share one sentence, because a test command may listen on a new one in every run.
+    """
+    own_ports = [destination for destination in destinations if destination.reason == UntouchedReason.OWN_PROCESS]
+    others = [destination for destination in destinations if destination.reason != UntouchedReason.OWN_PROCESS]
+    others.sort(key=lambda destination: destination.reason not in OVERRIDABLE_REASONS)
+    if len(own_ports) <= _MAX_LISTED_OWN_PORTS:
+        return tuple(map(_describe_destination, [*others, *own_ports]))
+    first_address = without_backticks(own_ports[0].address)
+    summary = f"{first_address} and {len(own_ports) - 1} other addresses: they are part of the command itself."
+    return (*map(_describe_destination, others), summary)
+
+
+def _describe_destination(destination: UntouchedDestination) -> str:
     text = f"{without_backticks(destination.address)}: {describe_untouched(destination.reason)}."
     return f"{text} Allow faults with `--allow-host`." if destination.reason in OVERRIDABLE_REASONS else text

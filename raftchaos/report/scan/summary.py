@@ -12,7 +12,7 @@ from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explanations import explain_verdict
 from raftchaos.model.scan.results import Dependency, NotReachedReason, ScanResult, Severity
 from raftchaos.model.scan.verdict import ScanTally
-from raftchaos.report.scan.coverage import dependency_matrix, describe_destination, describe_not_reached
+from raftchaos.report.scan.coverage import dependency_matrix, describe_destinations, describe_not_reached
 from raftchaos.report.scan.findings import describe_finding
 from raftchaos.report.text import as_sentence, count_of, format_duration
 
@@ -45,7 +45,7 @@ def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[
         findings=tuple(findings),
         matrix=dependency_matrix(result),
         not_reached=describe_not_reached(result),
-        untouched=tuple(describe_destination(destination) for destination in result.untouched),
+        untouched=describe_destinations(result.untouched),
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
         result=result,
     )

@@ -104,6 +104,30 @@ def test_an_interrupted_scan_leaves_nothing_running(project: Project, signals: l
     wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
 
 
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_the_peer_of_an_interrupted_scan_stays_while_another_command_uses_it(
+    project: Project, number: signal.Signals
+) -> None:
+    with project.start_scan("--url", project.origin, "--", "sh", "-c", "touch started; sleep 600") as scan:
+        try:
+            wait_until((project.folder / "started").exists, 30, "the scan has started its peer and its command")
+            script = f"echo ready; read line; raftchaos status --peer {project.peer_address}"
+            other_command = subprocess.Popen(
+                ["raftchaos", "exec", "--", "sh", "-c", script],
+                cwd=project.folder,
+                env=project.environment,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            )
+            assert other_command.stdout.readline() == b"ready\n"
+        finally:
+            scan.send_signal(number)
+        scan.communicate(timeout=60)
+    other_command.communicate(b"\n", timeout=60)
+    assert other_command.returncode == 0
+    wait_until(lambda: not project.processes(), 30, "the peer has ended after its last user")
+
+
 def test_a_command_that_cannot_start_leaves_no_peer_running(project: Project) -> None:
     assert project.scan("--url", project.origin, "--", "./no-such-program", code=2)["code"] == "usage"
     wait_until(lambda: not project.processes(), 30, "the helpers of the peer have ended")
@@ -187,4 +211,5 @@ def test_without_capture_the_configured_proxies_are_the_targets(project: Project
     finally:
         running_peer.delete("/api/v1/proxies/users")
     assert plan["targets"] == {"users": upstream}
-    assert not project.processes()
+    # `exec` does not wait for its supervisor, which may have to serve daemons.
+    wait_until(lambda: not project.processes(), 30, "the service and the supervisor have ended")

@@ -146,3 +146,11 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixt
         display.update(progress.FindingConfirmed(TIMEOUT))
     assert all(text in target_text for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
     assert "redis" in capsys.readouterr().err
+
+
+def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -> None:
+    own_ports = [results.UntouchedDestination(f"127.0.0.1:{port}", "ownProcess") for port in range(40_000, 40_020)]
+    remote = results.UntouchedDestination("api.example.com:443", "remote")
+    first, second = build_scan_report(replace(RESULT, untouched=(*own_ports, remote))).untouched
+    assert first.startswith(remote.address)
+    assert second.startswith(own_ports[0].address)

@@ -317,3 +317,9 @@ def test_latency_amplification_is_found_although_the_service_was_slow_while_it_w
 
 def test_a_few_queries_are_not_slowed():
     assert planned(latency_amplification, profile("GET /orders", [QUERY] * 10)) == []
+
+
+def test_the_timeout_check_of_a_command_goes_beyond_the_call_of_its_fixture():
+    calls = in_sequence([sql("INSERT carts"), QUERY])
+    command = dataclasses.replace(profile("pytest", calls), is_concurrent=False)
+    assert [trial.call for trial in planned(timeout, command)] == ["INSERT carts", "SELECT carts"]

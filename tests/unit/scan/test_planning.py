@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import dataclasses
+
 from raftchaos.core.scan import faults, matrix
 from raftchaos.core.scan.checks.base import Weakness
 from raftchaos.core.scan.findings import Conclusions
 from raftchaos.core.scan.minimal_sets import SetResult, search_minimal_sets
 from raftchaos.core.scan.schedule import Schedule
 from raftchaos.core.scan.trials import Observation, Stage
+from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, Severity, StillWaiting
 from tests.support.scan_traces import bad, call, good, in_sequence, knowledge_of, profile
 
@@ -112,3 +115,12 @@ def test_one_root_cause_is_one_finding_and_what_was_not_reached_has_not_passed()
     (finding,) = result.findings
     assert (finding.fingerprint, finding.requests) == ("timeout:redis", ("GET /product", "GET /cart"))
     assert result.passed == (PassedCheck(CheckName.RECOVERY, "GET /product", "redis"),)
+
+
+def test_a_command_that_outlasts_an_outage_is_not_said_to_hang():
+    command = dataclasses.replace(CART, is_concurrent=False)
+    knowledge = knowledge_of(command)
+    (cache_down,) = matrix.plan(command, knowledge)
+    knowledge.remember(Observation(cache_down, Outcome(OutcomeKind.NO_RESPONSE), 20, took_effect=True))
+    (cell,) = matrix.needs(command, ["redis"], knowledge)
+    assert (cell.need, cell.outcome) == (Need.REQUIRED, None)

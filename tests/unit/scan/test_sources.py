@@ -137,3 +137,23 @@ def test_the_number_of_requests_is_bounded() -> None:
 def test_other_documents_are_refused(text: str) -> None:
     with pytest.raises(UsageError):
         openapi.parse_document(text, "api.json")
+
+
+@pytest.mark.parametrize(
+    ("schema", "expected"),
+    [
+        ({"type": "number", "exclusiveMinimum": 0, "exclusiveMaximum": 1}, 0.5),
+        ({"type": "integer", "minimum": 0, "exclusiveMaximum": 1}, 0),
+        ({"type": "integer", "maximum": 0, "exclusiveMaximum": True}, -1),
+        ({"type": "array", "prefixItems": [{"type": "number"}, {"type": "boolean"}], "minItems": 2}, [1, True]),
+    ],
+)
+def test_exclusive_bounds_and_tuples_are_respected(schema: dict[str, Any], expected: object) -> None:
+    (request,) = derive(posting(schema)).requests
+    assert json.loads(request.steps[0].body) == expected
+
+
+def test_a_path_parameter_gets_a_value_of_a_wrapped_enumeration() -> None:
+    parameter = {"name": "color", "in": "path", "schema": {"allOf": [{"enum": ["red"]}]}}
+    (request,) = derive({"/colors/{color}": {"get": {"parameters": [parameter]}}}).requests
+    assert request.steps[0].path == "/colors/red"
