@@ -100,12 +100,14 @@ async def test_a_removal_succeeds_even_if_its_response_was_lost() -> None:
 
 def test_every_session_is_made_in_one_place() -> None:
     """`aiohttp.ClientSession` and `aiohttp.request` retry requests on their own."""
+    # The sample shops stand in for other people's services, so they use libraries with their usual behavior.
+    foreign_folders = {"node_modules", "sample_shops"}
     folders = ("raftchaos", "cli", "tests", "benchmarks", "examples", "grafana")
     call_sites = [
         f"{path.relative_to(ROOT)}:{node.lineno}"
         for folder in folders
         for path in (ROOT / folder).rglob("*.py")
-        if "node_modules" not in path.parts and re.search(r"ClientSession|aiohttp", text := path.read_text())
+        if foreign_folders.isdisjoint(path.parts) and re.search(r"ClientSession|aiohttp", text := path.read_text())
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Call) and re.fullmatch(r"(.*\.)?ClientSession|aiohttp\.request", ast.unparse(node.func))
     ]

@@ -9,6 +9,7 @@ from raftchaos.model.proxy_statistics import ProxyStatistics
 
 def test_every_counter_is_in_the_json_even_if_it_is_zero() -> None:
     assert msgspec.to_builtins(ProxyStatistics(bytes_up=7)) == {
+        "protocol": "",
         "connections": 0,
         "active": 0,
         "refused": 0,

@@ -17,6 +17,7 @@ from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.core.scan.settings import ScanSettings
+from raftchaos.http_client import http_session
 from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.scan.progress import TrialStarted
 from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, ScanResult
@@ -105,7 +106,7 @@ class FragileService:
 @pytest.fixture
 async def dependencies() -> AsyncIterator[Dependencies]:
     plane = DataPlane(SystemClock())
-    async with ok_service() as upstream, aiohttp.ClientSession() as client:
+    async with ok_service() as upstream, http_session() as client:
         opened = Dependencies(plane, client)
         await opened.open(upstream)
         yield opened
