@@ -106,7 +106,8 @@ intervals of a load vary by 6% around their average.
 If the service survived, the measurement decides the verdict:
 
 - If some request calls the dependency, if only when a cache misses or another dependency fails, the task has *passed*.
-  The verdict names any other requests that do not call it.
+  The verdict names any other requests that do not call it. Make the step longer than the cache's lifetime: otherwise
+  the fault may affect only background calls, and the task still passes.
 - If no request calls it, the task is *inconclusive*: "GET /api/issues does not use redis".
 - If a fault selects calls, as `match` and read-only errors do, and it affected only background calls, the task is
   *inconclusive* too.
