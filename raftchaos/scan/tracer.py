@@ -33,6 +33,7 @@ class Tracer:
         self._faults: list[TrialFault] = []
         self._calls: dict[int, Call] = {}
         self._affected: dict[str, int] = {}
+        self._effective_faults: set[str] = set()
         self.clients: dict[str, ProxyClient] = {}
         """The client of each proxy that has had a connection."""
         self.dropped_calls = 0
@@ -60,6 +61,7 @@ class Tracer:
         """Fetch the calls that have started or changed."""
         trace = await self._session.exchange(self._faults)
         self._affected.update(trace.affected)
+        self._effective_faults.update(trace.effective_faults)
         self.dropped_calls += trace.dropped_calls
         for call in trace.calls:
             self.clients.setdefault(call.proxy, ProxyClient(call.proxy, CallProtocol.TCP))
@@ -93,7 +95,12 @@ class Tracer:
     def has_affected_traffic(self, fault: TrialFault) -> bool:
         return self._affected.get(fault.id, 0) > 0
 
+    def has_had_effect(self, fault: TrialFault) -> bool:
+        """Return whether a fault has affected anything, even if that was only an idle connection."""
+        return fault.id in self._effective_faults
+
     def forget(self) -> None:
         """Discard the trace so far."""
         self._calls.clear()
         self._affected.clear()
+        self._effective_faults.clear()

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
-from collections.abc import Coroutine, Iterable, Iterator, Sequence
-from typing import Any, Final, TypeVar
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.router import CapturedDependency
@@ -17,9 +16,7 @@ from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import NotFound
 from raftchaos.model.scan.results import UntouchedDestination
-from raftchaos.testing.injection import FaultInjector, Proxy, RealTimeLoop
-
-T = TypeVar("T")
+from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 
 _POLL_INTERVAL_SECONDS: Final = 0.01
 
@@ -51,6 +48,11 @@ class CapturedCommand:
         return [self._handle(dependency) for dependency in self._capture.dependencies]
 
     @property
+    def proxy_owner(self) -> str:
+        """The name under which the peer groups the program's proxies."""
+        return self._capture.proxies.owner
+
+    @property
     def untouched(self) -> tuple[UntouchedDestination, ...]:
         """The destinations that got no proxy, each with the reason."""
         return self._capture.untouched
@@ -65,18 +67,18 @@ class CapturedCommand:
             NotFound: The program has not connected to such a server within `timeout` seconds.
         """
         try:
-            return self._handle(_run(self._loop, asyncio.wait_for(self._wait_for_dependency(name), timeout)))
+            return self._handle(run_on(self._loop, asyncio.wait_for(self._wait_for_dependency(name), timeout)))
         except TimeoutError:
             labels = ", ".join(dependency.label for dependency in self._capture.dependencies) or "nothing"
             raise NotFound(f"the program has not connected to {name}; it has connected to {labels}") from None
 
     def wait(self, timeout: float = 60.0) -> int:
         """Wait until the program has exited, and return its exit code. Raise TimeoutError if it keeps running."""
-        return _run(self._loop, asyncio.wait_for(self._process.wait(), timeout))
+        return run_on(self._loop, asyncio.wait_for(self._process.wait(), timeout))
 
     def restart(self) -> None:
         """Stop what is left of the program, and start it again. Its proxies and their faults remain."""
-        _run(self._loop, self._process.restart())
+        run_on(self._loop, self._process.restart())
 
     async def _wait_for_dependency(self, name: str) -> CapturedDependency:
         while True:
@@ -101,25 +103,8 @@ def run_captured(
         capture = await resources.enter_async_context(Capture(client, hosts=hosts))
         return CapturedCommand(injector, asyncio.get_running_loop(), capture, await capture.start(command, options))
 
-    with _background_loop() as loop:
+    with background_loop() as loop:
         try:
-            yield _run(loop, start())
+            yield run_on(loop, start())
         finally:
-            _run(loop, resources.aclose())
-
-
-@contextlib.contextmanager
-def _background_loop() -> Iterator[asyncio.AbstractEventLoop]:
-    with contextlib.closing(RealTimeLoop()) as loop:
-        thread = threading.Thread(target=loop.run_forever, name="raftchaos-capture", daemon=True)
-        thread.start()
-        try:
-            yield loop
-        finally:
-            _run(loop, loop.shutdown_default_executor())
-            loop.call_soon_threadsafe(loop.stop)
-            thread.join()
-
-
-def _run(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
-    return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+            run_on(loop, resources.aclose())

@@ -1,26 +1,27 @@
 """The object behind the pytest fixture `raftchaos`, and the types that tests use in annotations.
 
-All methods block, and can be called from synchronous and asynchronous tests alike.
+All methods can be called from synchronous and asynchronous tests alike. They block, except that `explore` returns a
+coroutine for an asynchronous function.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, overload
 
 from raftchaos.capture.process import ProcessOptions, Stream
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.testing.captured_command import CapturedCommand, run_captured
-from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
+from raftchaos.testing.injection import Fault, FaultInjector, Proxy, ProxyFault, UntouchedFault
 from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
     from raftchaos.testing.explore import ProxyFaultFactory, WeakSpots
 
-__all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "Proxy", "UntouchedFault"]
+__all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "Proxy", "ProxyFault", "UntouchedFault"]
 
 
 class Chaos(FaultInjector):
@@ -31,6 +32,7 @@ class Chaos(FaultInjector):
         self._proxy_numbers = itertools.count(1)
         """A counter that keeps proxy names unique, since a test and a fixture may choose the same name."""
         self._open_proxies: list[Proxy] = []
+        self._running_commands: list[CapturedCommand] = []
 
     @contextmanager
     def proxy(self, name: str, upstream: str, *, listen: str = "127.0.0.1:0", **files: str) -> Iterator[Proxy]:
@@ -84,10 +86,36 @@ class Chaos(FaultInjector):
         """
         options = ProcessOptions(env, None if cwd is None else Path(cwd), stdout=stdout, stderr=stderr)
         with run_captured(self, list(map(str, command)), hosts, options) as captured_command:
+            self._running_commands.append(captured_command)
             try:
                 yield captured_command
             finally:
+                self._running_commands.remove(captured_command)
                 self._revert_abandoned_tasks()
+
+    @overload
+    def explore(  # type: ignore[overload-overlap]
+        self,
+        call: Callable[[], Coroutine[Any, Any, object]],
+        *,
+        at_once: int = ...,
+        proxies: Iterable[Proxy] | None = ...,
+        faults: Mapping[str, ProxyFaultFactory] | None = ...,
+        known: Iterable[Iterable[str]] = ...,
+        recover_within_seconds: float = ...,
+    ) -> Coroutine[Any, Any, WeakSpots]: ...
+
+    @overload
+    def explore(
+        self,
+        call: Callable[[], object],
+        *,
+        at_once: int = ...,
+        proxies: Iterable[Proxy] | None = ...,
+        faults: Mapping[str, ProxyFaultFactory] | None = ...,
+        known: Iterable[Iterable[str]] = ...,
+        recover_within_seconds: float = ...,
+    ) -> WeakSpots: ...
 
     def explore(
         self,
@@ -98,14 +126,17 @@ class Chaos(FaultInjector):
         faults: Mapping[str, ProxyFaultFactory] | None = None,
         known: Iterable[Iterable[str]] = (),
         recover_within_seconds: float = 10.0,
-    ) -> WeakSpots:
+    ) -> WeakSpots | Coroutine[Any, Any, WeakSpots]:
         """Return the weak spots: the minimal sets of faults under which `call` raises or returns False.
+
+        If `call` is an `async def` function, await the result. The function then runs in the awaiting task.
 
         No fault remains active afterward, even after an error. Errors from injecting a fault are propagated.
 
         Args:
             at_once: The largest number of faults in a set.
-            proxies: The proxies at which to inject faults. The default is all open proxies.
+            proxies: The proxies at which to inject faults. The default is all open proxies, including those of
+                the programs that `exec` is running.
             faults: The faults to try at each proxy, by name, such as
                 `{"slow": lambda proxy: proxy.latency(latency_ms=500)}`. The defaults are `down` (status 503, or a
                 connection reset for protocols other than HTTP) and `slow` (3 s of latency).
@@ -116,12 +147,23 @@ class Chaos(FaultInjector):
 
         Raises:
             ExplorationFailed: `call` fails even when no fault is active, is flaky, does not recover, or uses no proxy.
+            Refused: One of the proxies already has a fault.
+            ScanEnded: The search was halted, or one of its proxies got another fault.
             ValueError: An argument is invalid.
         """
         # Imported lazily because that module imports pytest, which the rest of this class does not need.
-        from raftchaos.testing.explore import Explorer
+        from raftchaos.testing.explore import Exploration, ExplorationSettings
 
         if at_once < 1:
             raise ValueError(f"at_once must be at least 1, got {at_once}")
-        target_proxies = list(self._open_proxies if proxies is None else proxies)
-        return Explorer(self, call, target_proxies, faults, recover_within_seconds).search(at_once, known)
+        self._revert_abandoned_tasks()
+        settings = ExplorationSettings(
+            proxies=list(self._open_proxies if proxies is None else proxies),
+            commands=list(self._running_commands) if proxies is None else [],
+            factories=faults,
+            at_once=at_once,
+            known=[[names] if isinstance(names, str) else list(names) for names in known],
+            recovery_seconds=recover_within_seconds,
+        )
+        exploration = Exploration(self._member, settings)
+        return exploration.run(call)

@@ -1,35 +1,48 @@
-"""An exhaustive search for the weak spots of a function: the minimal sets of faults under which it fails.
+"""`raftchaos.explore`: a scan for the weak spots of a function, the minimal sets of faults under which it fails.
 
-Each fault is injected at a proxy in front of one of the function's dependencies. The function is called under one set
-of faults after another, smallest sets first. The function is assumed to be deterministic, so the search needs no
-statistics and treats inconsistent outcomes as an error. In results and messages, "held" means that the function passed
-under a set of faults.
+The scan's search (`raftchaos.core.scan.minimal_sets`) chooses the sets. They are the trial faults of one scan task, and
+its trace shows which proxies each call of the function has *reached*. The function is assumed to be deterministic, so
+inconsistent outcomes are an error. In results and messages, "held" means that the function passed under a set.
 
-A call *reaches* a proxy if it connects or sends data to that proxy. Suppose that the function passes under a set of
-faults without reaching a certain proxy. Then adding a fault at that proxy cannot change the outcome, so the larger set
-is skipped.
+The scan must be renewed even while the function blocks, so `_Search` runs on an event loop in another thread. The
+function may depend on the test's thread or task, so `Exploration` calls it there whenever the search asks for that.
 """
 
 from __future__ import annotations
 
+import asyncio
 import inspect
-import time
+import itertools
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack
-from itertools import combinations
-from typing import Final, NamedTuple
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple, TypeVar
 
 import pytest
 
-from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.client import Client
+from raftchaos.core.scan.minimal_sets import FaultSet, SetResult, search_minimal_sets
+from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.scan.results import CheckName, Dependency, PassedCheck, ScanResult
+from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.schema.error_text import format_choices
-from raftchaos.testing.injection import Fault, FaultInjector, Proxy, UntouchedFault
+from raftchaos.scan.tracer import Tracer, now
+from raftchaos.testing.captured_command import CapturedCommand
+from raftchaos.testing.injection import (
+    TRANSITION_TIMEOUT_SECONDS,
+    Proxy,
+    ProxyFault,
+    UntouchedFault,
+    background_loop,
+    run_on,
+)
+from raftchaos.testing.shared_peer import Member
 
-ProxyFaultFactory = Callable[[Proxy], AbstractContextManager[Fault] | None]
+T = TypeVar("T")
+
+ProxyFaultFactory = Callable[[Proxy], ProxyFault | None]
 """A function that returns a fault for a proxy, or None if the proxy should not get this fault."""
-FaultNames = tuple[str, ...]
-"""A set of faults, each named PROXY.FAULT, in the order of the proxies."""
 
 _REPETITIONS: Final = 3
 """The number of times that a check is repeated to detect a flaky function.
@@ -40,6 +53,13 @@ also gets at least this many calls in which to recover from a set of faults.
 _SLOW_LATENCY_MS: Final = 3000
 _RECOVERY_POLL_SECONDS: Final = 0.05
 _MAX_ERROR_CHARACTERS: Final = 200
+_DEADLINE_SECONDS: Final = 6 * 3600.0
+"""The time after which the faults end even if the function hangs."""
+_REQUEST_NAME: Final = "explored function"
+"""The name under which the function appears in the result of the task."""
+_FAILURES: Final = (Exception, pytest.fail.Exception)
+_TEST_ENDINGS: Final = (pytest.exit.Exception, pytest.xfail.Exception)
+"""The exceptions among `_FAILURES` that must end the test instead of counting as a failure of the function."""
 
 
 class ExplorationFailed(AssertionError):
@@ -49,14 +69,14 @@ class ExplorationFailed(AssertionError):
     """
 
 
-class WeakSpots(list[FaultNames]):
-    """The minimal sets of faults under which a function fails, smallest first."""
+class WeakSpots(list[FaultSet]):
+    """The minimal sets of faults under which a function fails, smallest first. Faults are named PROXY.FAULT."""
 
     def __init__(self) -> None:
         super().__init__()
-        self.errors: dict[FaultNames, BaseException] = {}
+        self.errors: dict[FaultSet, BaseException] = {}
         """The exception that the function raised under each weak spot."""
-        self.held: list[FaultNames] = []
+        self.held: list[FaultSet] = []
         """The sets of faults under which the function passed."""
 
     def lines(self) -> list[str]:
@@ -70,269 +90,362 @@ class WeakSpots(list[FaultNames]):
         return f"<{len(self)} {noun}: {'; '.join(map(_format_fault_set, self))}>"
 
 
-class _CallOutcome(NamedTuple):
-    """The outcome of one call of the function: its error, if any, and the proxies that it used."""
+@dataclass(frozen=True)
+class ExplorationSettings:
+    """The arguments of `raftchaos.testing.chaos.Chaos.explore`, which documents them."""
+
+    proxies: Sequence[Proxy]
+    commands: Sequence[CapturedCommand]
+    """The running programs whose proxies get faults, too. The last one may get further proxies during the search."""
+    factories: Mapping[str, ProxyFaultFactory] | None
+    at_once: int
+    known: Sequence[Sequence[str]]
+    recovery_seconds: float
+
+
+class Exploration:
+    """Runs one search in the background, and calls the function on its behalf."""
+
+    def __init__(self, member: Member, settings: ExplorationSettings) -> None:
+        self._search = _Search(member, settings, self._request_call)
+        self._task: asyncio.Task[None] | None = None
+        self._is_call_due: asyncio.Queue[bool] = asyncio.Queue()
+        """Gets True when the search wants a call, and False when it has ended."""
+        self._errors: asyncio.Queue[BaseException | None] = asyncio.Queue()
+        """Gets the outcome of each call. The two sides take turns, so neither queue grows."""
+
+    def run(self, call: Callable[[], Any]) -> WeakSpots | Coroutine[Any, Any, WeakSpots]:
+        """Return the weak spots of a function or, if it is asynchronous, a coroutine that returns them."""
+        if inspect.iscoroutinefunction(call):
+            try:
+                asyncio.get_running_loop()
+            except RuntimeError:
+                raise TypeError("the function is async, so `explore` must be awaited in an async test") from None
+            return self._run_async(call)
+        with background_loop() as loop:
+            try:
+                is_call_due = run_on(loop, self._start())
+                while is_call_due:
+                    is_call_due = run_on(loop, self._resume(_call_and_catch(call)))
+            finally:
+                run_on(loop, self._stop())
+        return self._result()
+
+    async def _run_async(self, call: Callable[[], Awaitable[object]]) -> WeakSpots:
+        with background_loop() as loop:
+            try:
+                is_call_due = await _await_on(loop, self._start())
+                while is_call_due:
+                    is_call_due = await _await_on(loop, self._resume(await _await_and_catch(call)))
+            finally:
+                await _await_on(loop, self._stop())
+        return self._result()
+
+    def _result(self) -> WeakSpots:
+        assert self._task is not None, "the search was started"
+        self._task.result()
+        for message in self._search.warnings:
+            warnings.warn(message, UntouchedFault, stacklevel=4)
+        return self._search.weak_spots
+
+    # ---- The methods that run on the background loop
+
+    async def _start(self) -> bool:
+        """Start the search, and return whether it wants a call."""
+        self._task = asyncio.create_task(self._search.run())
+        self._task.add_done_callback(lambda _: self._is_call_due.put_nowait(False))
+        return await self._is_call_due.get()
+
+    async def _resume(self, error: BaseException | None) -> bool:
+        """Give the search the outcome of a call, and return whether it wants another."""
+        self._errors.put_nowait(error)
+        return await self._is_call_due.get()
+
+    async def _stop(self) -> None:
+        """End the search if it is still running, and wait until its faults are reverted."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _request_call(self) -> BaseException | None:
+        self._is_call_due.put_nowait(True)
+        return await self._errors.get()
+
+
+def _await_on(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
+    return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(coroutine, loop))
+
+
+def _call_and_catch(call: Callable[[], object]) -> BaseException | None:
+    try:
+        result = call()
+    except _TEST_ENDINGS:
+        raise
+    except _FAILURES as error:
+        return error
+    return _error_of(result)
+
+
+async def _await_and_catch(call: Callable[[], Awaitable[object]]) -> BaseException | None:
+    try:
+        result = await call()
+    except _TEST_ENDINGS:
+        raise
+    except _FAILURES as error:
+        return error
+    return _error_of(result)
+
+
+def _error_of(result: object) -> BaseException | None:
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the function returned a coroutine: define it with `async def`, and await the coroutine there")
+    return AssertionError("it returned False") if result is False else None
+
+
+class _Trial(NamedTuple):
+    """The outcome of one call of the function."""
 
     error: BaseException | None
-    reached_proxies: frozenset[Proxy]
-    ineffective_faults: FaultNames = ()
+    reached_proxies: frozenset[str]
+    ineffective_faults: FaultSet
     """The faults that were active but affected nothing."""
 
 
-class Explorer:
-    """The state of one search. `raftchaos.testing.chaos.Chaos.explore` documents the arguments."""
+class _Search:
+    """The trials of one exploration. Proxies are referred to by the names that the peer knows."""
+
+    _tracer: Tracer
 
     def __init__(
-        self,
-        injector: FaultInjector,
-        call: Callable[[], object],
-        proxies: Sequence[Proxy],
-        factories: Mapping[str, ProxyFaultFactory] | None,
-        recover_within_seconds: float,
+        self, member: Member, settings: ExplorationSettings, call: Callable[[], Awaitable[BaseException | None]]
     ) -> None:
-        self._reset_proxies: set[Proxy] = set()
-        """The proxies at which the `down` fault resets connections, because returning HTTP status 503 had no effect."""
-        self._injector = injector
+        self.weak_spots = WeakSpots()
+        self.warnings: list[str] = []
+        self._member = member
+        self._settings = settings
         self._call = call
-        self._recovery_timeout = recover_within_seconds
-        factories = {"down": self._down_fault, "slow": _slow_fault} if factories is None else factories
-        labels = [proxy.label for proxy in proxies]
-        self._proxy_labels = {proxy: proxy.label if labels.count(proxy.label) == 1 else proxy.name for proxy in proxies}
-        self._faults = {
-            f"{label}.{name}": (proxy, factory)
-            for proxy, label in self._proxy_labels.items()
-            for name, factory in factories.items()
-            if factory(proxy) is not None  # Calling the factory injects nothing; entering its result does.
-        }
-        self._baseline_proxies: frozenset[Proxy] = frozenset()
-        self._weak_spots = WeakSpots()
+        default_factories = {"down": self._down_fault, "slow": _slow_fault}
+        self._factories = default_factories if settings.factories is None else settings.factories
+        self._proxies: dict[str, Proxy] = {}
+        self._labels: dict[str, str] = {}
+        self._faults: dict[str, tuple[Proxy, ProxyFaultFactory]] = {}
+        self._protocols: defaultdict[str, set[CallProtocol]] = defaultdict(set)
+        self._baseline_proxies: frozenset[str] = frozenset()
+        """The proxies that every call without faults has reached. Others may be avoided by a cache."""
+        self._disturbed_proxies: set[str] = set()
+        """The proxies at which a fault has had an effect."""
+        self._trial_count = 0
+        self._add_proxies([*settings.proxies, *(proxy for command in settings.commands for proxy in command.proxies)])
 
-    def search(self, at_once: int, known: Iterable[Iterable[str]]) -> WeakSpots:
-        """Try the sets of up to `at_once` faults, and return the weak spots.
+    async def run(self) -> None:
+        """Fill `weak_spots` and `warnings`. However this ends, no fault stays active."""
+        if not self._settings.commands:
+            self._check_known_faults()
+            if not self._proxies:
+                raise self._no_proxy_error()
+        started_at = now()
+        async with Client([self._member.peer]) as client:
+            names = set(self._proxies)
+            owner = ""
+            if self._settings.commands:
+                command = self._settings.commands[-1]
+                owner = command.proxy_owner
+                temporary_names = {proxy.name for proxy in await client.proxies() if proxy.temporary}
+                names -= temporary_names & {proxy.name for proxy in command.proxies}
+            task_name = f"{self._member.task_id_prefix}explore"
+            session = await client.start_scan(sorted(names), task_name, _DEADLINE_SECONDS, owner=owner)
+            try:
+                async with session:
+                    self._tracer = Tracer(session)
+                    await self._try_fault_sets()
+                    await session.finish(self._scan_result(now() - started_at))
+            finally:  # Until the task has ended, its proxies can neither get other faults nor be removed.
+                await client.wait(session.task_id, timeout=TRANSITION_TIMEOUT_SECONDS)
+        if session.end_error is not None:
+            raise session.end_error
+        self._check_known_faults()
 
-        Raises:
-            ExplorationFailed: The function cannot be explored.
-            ValueError: `known` names a fault that does not exist.
-        """
-        known_weak_spots = {self._parse_fault_set(names) for names in known}
-        # Maps each set under which the function passes to the proxies that the function reaches under that set.
-        passing_sets: dict[FaultNames, frozenset[Proxy]] = {(): self._measure_baseline()}
-        for size in range(1, at_once + 1):
-            for faults in combinations(self._faults, size):
-                # Maps each proxy to the subset of `faults` that omits the fault at that proxy.
-                subset_without_proxy: dict[Proxy, FaultNames] = {}
-                for name in faults:
-                    proxy, _ = self._faults[name]
-                    subset_without_proxy[proxy] = _without(faults, name)
-                has_two_faults_at_one_proxy = len(subset_without_proxy) < size
-                all_subsets_pass = all(subset in passing_sets for subset in subset_without_proxy.values())
-                if has_two_faults_at_one_proxy or faults in known_weak_spots or not all_subsets_pass:
-                    continue
-                # If the function does not reach a proxy under the other faults, the fault at that proxy changes
-                # nothing.
-                equivalent_subset = next(
-                    (subset for proxy, subset in subset_without_proxy.items() if proxy not in passing_sets[subset]),
-                    None,
-                )
-                if equivalent_subset is not None:
-                    passing_sets[faults] = passing_sets[equivalent_subset]
-                elif (reached_proxies := self._test_fault_set(faults)) is not None:
-                    passing_sets[faults] = reached_proxies
-        return self._weak_spots
+    def _add_proxies(self, proxies: Iterable[Proxy]) -> None:
+        """Give each new proxy a unique label, and name its faults."""
+        new_proxies = {proxy.name: proxy for proxy in proxies if proxy.name not in self._proxies}
+        self._proxies |= new_proxies
+        labels = [proxy.label for proxy in self._proxies.values()]
+        for proxy in new_proxies.values():
+            label = proxy.label if labels.count(proxy.label) == 1 else proxy.name
+            self._labels[proxy.name] = label
+            for name, factory in self._factories.items():
+                fault = factory(proxy)
+                if isinstance(fault, ProxyFault):
+                    self._faults[f"{label}.{name}"] = (proxy, factory)
+                elif fault is not None:
+                    raise TypeError(f"the fault {name!r} must come from a method of the proxy, such as proxy.latency()")
 
-    def _parse_fault_set(self, names: Iterable[str]) -> FaultNames:
-        fault_names = [names] if isinstance(names, str) else list(names)
-        for name in fault_names:
-            if name not in self._faults:
-                raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
-        return tuple(name for name in self._faults if name in fault_names)
+    def _check_known_faults(self) -> None:
+        for names in self._settings.known:
+            for name in names:
+                if name not in self._faults:
+                    raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
 
-    def _measure_baseline(self) -> frozenset[Proxy]:
-        """Call the function several times without faults, and return the proxies that any of the calls reached.
+    async def _try_fault_sets(self) -> None:
+        results: dict[FaultSet, SetResult] = {(): SetResult(True, await self._measure_baseline())}
+        while True:
+            proxy_by_fault = {name: proxy.name for name, (proxy, _) in self._faults.items()}
+            known_sets = [
+                tuple(name for name in self._faults if name in names)
+                for names in self._settings.known
+                if self._faults.keys() >= set(names)
+            ]
+            untried = search_minimal_sets(proxy_by_fault, results, self._settings.at_once, known_sets).untried
+            if not untried:
+                return
+            results[untried[0]] = await self._test_fault_set(untried[0])
 
-        Also store the *baseline proxies*, which all of the calls reached. The two sets can differ, because later calls
-        may be served from a cache.
-        """
-        reached_per_call: list[frozenset[Proxy]] = []
+    async def _measure_baseline(self) -> frozenset[str]:
+        """Call the function several times without faults, and return the proxies that any of the calls reached."""
+        reached_per_call = []
         for call_number in range(1, _REPETITIONS + 1):
-            outcome = self._call_under(())
-            if outcome.error is not None:
-                problem = (
-                    "fails without any fault"
-                    if call_number == 1
-                    else f"is flaky: call {call_number} failed without any fault"
-                )
+            trial = await self._run_trial(())
+            if trial.error is not None:
+                problem = "fails" if call_number == 1 else f"is flaky: call {call_number} failed"
                 raise self._exploration_error(
-                    f"the function {problem}: {_format_error(outcome.error)}; fix that first"
-                ) from outcome.error
-            reached_per_call.append(outcome.reached_proxies)
+                    f"the function {problem} without any fault: {_format_error(trial.error)}; fix that first"
+                ) from trial.error
+            reached_per_call.append(trial.reached_proxies)
         self._baseline_proxies = frozenset.intersection(*reached_per_call)
         reached_proxies = frozenset.union(*reached_per_call)
-        if reached_proxies.isdisjoint(proxy for proxy, _ in self._faults.values()):
-            proxy_listing = ", ".join(f"{label} ({proxy.address})" for proxy, label in self._proxy_labels.items())
-            raise self._exploration_error(
-                f"the function reached no proxy that has a fault to try (proxies: {proxy_listing or 'none is open'}); "
-                "let your program connect to the address of a proxy"
-            )
+        if reached_proxies.isdisjoint(proxy.name for proxy, _ in self._faults.values()):
+            raise self._no_proxy_error()
         return reached_proxies
 
-    def _test_fault_set(self, faults: FaultNames) -> frozenset[Proxy] | None:
-        """Call the function under `faults`.
-
-        If it passes, return the proxies that it reached. If it fails, record a weak spot and return None.
-        """
-        outcome = self._call_under(faults)
-        # The `down` fault returns status 503 at any proxy that has counted HTTP requests. That count includes HTTP/2
-        # (such as gRPC), but the 503 fault works only for HTTP/1.1. So if `down` had no effect at a proxy that the call
-        # reached, retry with a connection reset.
-        ineffective_faults = (self._faults[name] for name in outcome.ineffective_faults)
-        unaffected_proxies = {
-            proxy
-            for proxy, factory in ineffective_faults
-            if factory == self._down_fault and proxy in outcome.reached_proxies
-        }
-        if new_reset_proxies := unaffected_proxies - self._reset_proxies:
-            self._reset_proxies |= new_reset_proxies
-            return self._test_fault_set(faults)
-        if outcome.error is None:
-            if outcome.ineffective_faults:
-                message = (
-                    f"{_format_fault_set(outcome.ineffective_faults)} touched nothing, "
-                    f"so {_format_fault_set(faults)} was not tried"
-                )
-                explanation = "a cache may have answered, or the fault is for a different protocol"
-                warnings.warn(f"{message}: {explanation}", UntouchedFault, stacklevel=4)
-            else:
-                self._weak_spots.held.append(faults)
-            return outcome.reached_proxies
-        # Confirm that the function always fails under the whole set, and passes if any one fault is removed.
-        for _ in range(_REPETITIONS):
-            for fault_set in (faults, *(_without(faults, name) for name in faults)):
-                error = self._call_under(fault_set).error
-                should_fail = fault_set == faults
-                if (error is not None) != should_fail:
-                    contradiction = (
-                        "passed under the same faults"
-                        if error is None
-                        else f"failed under {_format_fault_set(fault_set)}, which had held"
-                    )
-                    raise self._exploration_error(
-                        "the function is flaky: "
-                        f"it failed under {_format_fault_set(faults)} ({_format_error(outcome.error)}), "
-                        f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
-                    ) from error or outcome.error
-        self._weak_spots.append(faults)
-        self._weak_spots.errors[faults] = outcome.error
-        return None
-
-    def _call_under(self, faults: FaultNames) -> _CallOutcome:
-        """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
-        active_faults: dict[str, Fault] = {}
-        with ExitStack() as stack:
-            for name in faults:
-                proxy, factory = self._faults[name]
-                fault_context = factory(proxy)
-                assert fault_context is not None, "the factory returned a fault for this proxy before"
-                active_faults[name] = stack.enter_context(fault_context)
-                # Suppress the warning about a fault that affected nothing. `_test_fault_set` issues its own.
-                active_faults[name].may_be_untouched = True
-            usage_before = self._read_counters(_usage_counter)
-            error = self._call_and_catch()
-            reached_proxies = frozenset(
-                proxy for proxy, count in self._read_counters(_usage_counter).items() if count != usage_before[proxy]
+    async def _test_fault_set(self, faults: FaultSet) -> SetResult:
+        """Call the function under a set of faults, and record the set as a weak spot, as held or as not tried."""
+        trial = await self._run_trial(faults)
+        if trial.error is not None:
+            await self._confirm(faults, trial.error)
+            self.weak_spots.append(faults)
+            self.weak_spots.errors[faults] = trial.error
+        elif trial.ineffective_faults:
+            self.warnings.append(
+                f"{_format_fault_set(trial.ineffective_faults)} touched nothing, so {_format_fault_set(faults)} was "
+                "not tried: a cache may have answered, or the fault is for a different protocol"
             )
-        if faults:
-            self._wait_for_recovery(faults)
-        # `fault.touched` is the number of connections or requests that the fault affected.
-        return _CallOutcome(
-            error, reached_proxies, tuple(name for name, fault in active_faults.items() if not fault.touched)
-        )
+        else:
+            self.weak_spots.held.append(faults)
+        return SetResult(trial.error is None, trial.reached_proxies)
 
-    def _wait_for_recovery(self, faults: FaultNames) -> None:
+    async def _confirm(self, faults: FaultSet, first_error: BaseException) -> None:
+        """Check that the function always fails under the whole set, and passes if any one fault is removed."""
+        subsets = [tuple(name for name in faults if name != omitted) for omitted in faults]
+        for fault_set in [faults, *subsets] * _REPETITIONS:
+            error = (await self._run_trial(fault_set)).error
+            should_fail = fault_set == faults
+            if (error is not None) == should_fail:
+                continue
+            contradiction = "passed under the same faults"
+            if error is not None:
+                contradiction = f"failed under {_format_fault_set(fault_set)}, which had held"
+            raise self._exploration_error(
+                f"the function is flaky: it failed under {_format_fault_set(faults)} ({_format_error(first_error)}), "
+                f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
+            ) from error or first_error
+
+    async def _run_trial(self, faults: FaultSet) -> _Trial:
+        """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
+        self._trial_count += 1
+        self._tracer.forget()
+        injected = await self._tracer.inject(map(self._trial_fault, faults))
+        started_at = now()
+        error = await self._call()
+        await self._tracer.revert_all()
+        calls = self._tracer.calls_since(started_at)
+        for call in calls:
+            if call.kind is not CallKind.CONNECT and not call.fault_ids:
+                self._protocols[call.proxy].add(call.protocol)
+        if self._settings.commands:
+            self._add_proxies(self._settings.commands[-1].proxies)
+        ineffective_faults = []
+        for name, fault in zip(faults, injected, strict=True):
+            if self._tracer.has_had_effect(fault):
+                self._disturbed_proxies.add(fault.proxy)
+            else:
+                ineffective_faults.append(name)
+        if faults:
+            await self._wait_for_recovery(faults)
+        reached_proxies = frozenset(call.proxy for call in calls if call.proxy in self._proxies)
+        return _Trial(error, reached_proxies, tuple(ineffective_faults))
+
+    def _trial_fault(self, name: str) -> TrialFault:
+        proxy, factory = self._faults[name]
+        fault = factory(proxy)
+        assert fault is not None, "the factory returned a fault for this proxy before"
+        return TrialFault(fault.type, fault.proxy, fault.type, dict(fault.parameters))
+
+    async def _wait_for_recovery(self, faults: FaultSet) -> None:
         """Call the function until it passes again and has reached every proxy that it always reached without faults.
 
         Otherwise, a dead pooled connection or an open circuit breaker could be blamed on the next set of faults.
         """
-        deadline = time.monotonic() + self._recovery_timeout
+        timeout = self._settings.recovery_seconds
+        deadline = now() + timeout
         unreached_proxies = self._baseline_proxies
-        call_count = 0
-        while True:
-            outcome = self._call_under(())
-            unreached_proxies = unreached_proxies - outcome.reached_proxies
-            call_count += 1
-            if outcome.error is None and not unreached_proxies:
+        for call_count in itertools.count(1):
+            trial = await self._run_trial(())
+            unreached_proxies -= trial.reached_proxies
+            if trial.error is None and not unreached_proxies:
                 return
-            if time.monotonic() >= deadline and call_count >= _REPETITIONS:
-                unreached_labels = ", ".join(
-                    label for proxy, label in self._proxy_labels.items() if proxy in unreached_proxies
-                )
-                symptom = (
-                    f"fails ({_format_error(outcome.error)})" if outcome.error else f"does not use {unreached_labels}"
-                )
+            if now() >= deadline and call_count >= _REPETITIONS:
+                unreached_labels = ", ".join(label for name, label in self._labels.items() if name in unreached_proxies)
+                symptom = f"fails ({_format_error(trial.error)})" if trial.error else f"does not use {unreached_labels}"
                 raise self._exploration_error(
-                    f"the function has not recovered {self._recovery_timeout:g} s after {_format_fault_set(faults)} "
-                    "was reverted: "
+                    f"the function has not recovered {timeout:g} s after {_format_fault_set(faults)} was reverted: "
                     f"it still {symptom}; "
                     "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
-                ) from outcome.error
-            time.sleep(_RECOVERY_POLL_SECONDS)
+                ) from trial.error
+            await asyncio.sleep(_RECOVERY_POLL_SECONDS)
 
-    def _call_and_catch(self) -> BaseException | None:
-        try:
-            result = self._call()
-        except (pytest.exit.Exception, pytest.xfail.Exception):
-            raise
-        except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 - any failure is an outcome
-            return error
-        if inspect.iscoroutine(result):
-            result.close()
-            raise TypeError("the function must block, but is async: pass `lambda: asyncio.run(call())`")
-        return AssertionError("it returned False") if result is False else None
+    def _down_fault(self, proxy: Proxy) -> ProxyFault:
+        """Return status 503 for a proxy whose calls have all been HTTP/1.1, and a connection reset for any other."""
+        if self._protocols[proxy.name] == {CallProtocol.HTTP}:
+            return proxy.http_error(status_code=503)
+        return proxy.reset_peer()
 
-    def _read_counters(self, counter: Callable[[ProxyStatistics], int]) -> dict[Proxy, int]:
-        """Return the value of a counter for each proxy.
+    def _scan_result(self, duration_seconds: float) -> ScanResult:
+        """Return the result for the task. Of a scan's checks, an exploration makes only that of recovery."""
+        return ScanResult(
+            dependencies=tuple(
+                Dependency(self._labels[name], client.protocol, client.library)
+                for name, client in self._tracer.clients.items()
+                if name in self._labels
+            ),
+            passed=tuple(
+                PassedCheck(CheckName.RECOVERY, _REQUEST_NAME, label)
+                for name, label in self._labels.items()
+                if name in self._disturbed_proxies
+            ),
+            trials=self._trial_count,
+            duration_seconds=duration_seconds,
+        )
 
-        A proxy for a clustered service such as Kafka has a child proxy for each server, whose `part_of` names the
-        parent. The counts of the children are added to that of the parent.
-        """
-        proxy_infos = self._injector.call_api(lambda client: client.proxies())
-        return {
-            proxy: sum(
-                counter(info.stats) for info in proxy_infos if info.stats and proxy.name in (info.name, info.part_of)
-            )
-            for proxy in self._proxy_labels
-        }
-
-    def _down_fault(self, proxy: Proxy) -> AbstractContextManager[Fault]:
-        """Return a 503 fault for a proxy that has seen HTTP requests, or else a connection reset.
-
-        The search injects a fault at a proxy only after a call has reached that proxy, so the protocol is known by
-        then.
-        """
-        speaks_http = proxy not in self._reset_proxies and self._read_counters(lambda stats: stats.requests)[proxy]
-        return proxy.http_error(status_code=503) if speaks_http else proxy.reset_peer()
+    def _no_proxy_error(self) -> ExplorationFailed:
+        listing = ", ".join(f"{self._labels[name]} ({proxy.address})" for name, proxy in self._proxies.items())
+        return self._exploration_error(
+            f"the function reached no proxy that has a fault to try (proxies: {listing or 'none is open'}); "
+            "let your program connect to the address of a proxy"
+        )
 
     def _exploration_error(self, message: str) -> ExplorationFailed:
-        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self._weak_spots.lines())]))
+        return ExplorationFailed("\n".join([message, *(f"found before: {line}" for line in self.weak_spots.lines())]))
 
 
-def _slow_fault(proxy: Proxy) -> AbstractContextManager[Fault]:
+def _slow_fault(proxy: Proxy) -> ProxyFault:
     return proxy.latency(latency_ms=_SLOW_LATENCY_MS)
 
 
-def _without(faults: FaultNames, fault: str) -> FaultNames:
-    return tuple(other for other in faults if other != fault)
-
-
-def _format_fault_set(faults: FaultNames) -> str:
+def _format_fault_set(faults: FaultSet) -> str:
     return " + ".join(faults) or "no fault"
 
 
 def _format_error(error: BaseException) -> str:
     first_line = next(iter(str(error).splitlines()), "")
     return f"{type(error).__name__}: {first_line}"[:_MAX_ERROR_CHARACTERS].removesuffix(": ")
-
-
-def _usage_counter(stats: ProxyStatistics) -> int:
-    """Return a number that grows when a client uses a proxy, whether on a new connection or a pooled one."""
-    return stats.connections + stats.bytes_up

@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
+import threading
 import time
 import warnings
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ContextDecorator, closing, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -38,7 +39,7 @@ T = TypeVar("T")
 
 _MAX_FAULT_SECONDS: Final = 3600.0
 """The time after which a fault ends even if its test hangs."""
-_TRANSITION_TIMEOUT_SECONDS: Final = 30.0
+TRANSITION_TIMEOUT_SECONDS: Final = 30.0
 """The time allowed for injecting or reverting a fault. It is generous because the machine may be busy."""
 _POLL_INTERVAL_SECONDS: Final = 0.01
 _BLOCK_ENDED_REASON: Final = "its block has ended"
@@ -55,6 +56,25 @@ class RealTimeLoop(asyncio.SelectorEventLoop):
     time = staticmethod(time.monotonic)
 
 
+@contextmanager
+def background_loop() -> Iterator[asyncio.AbstractEventLoop]:
+    """Run an event loop in its own thread, where it stays responsive while the test is busy."""
+    with closing(RealTimeLoop()) as loop:
+        thread = threading.Thread(target=loop.run_forever, name="raftchaos", daemon=True)
+        thread.start()
+        try:
+            yield loop
+        finally:
+            run_on(loop, loop.shutdown_default_executor())
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+
+
+def run_on(loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine on the event loop of another thread, and wait for its result."""
+    return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
+
+
 class FaultInjector:
     """A blocking client of the shared peer, which injects faults on behalf of one test process."""
 
@@ -66,11 +86,13 @@ class FaultInjector:
         """The document of each task whose block never began, but which the peer may have accepted or may yet accept."""
 
     @contextmanager
-    def fault(self, type_: str, parameters: Mapping[str, Any] | None = None) -> Iterator[Fault]:
+    def fault(
+        self, type_: str, parameters: Mapping[str, Any] | None = None, *, warning_stack_level: int = 3
+    ) -> Iterator[Fault]:
         """Inject a fault on this machine for the duration of the block.
 
         docs/faults.md lists the types and their parameters. A fault that affects nothing causes an `UntouchedFault`
-        warning.
+        warning, with `warning_stack_level` as its `stacklevel`.
 
         Raises:
             InvalidDocument: The parameters are invalid.
@@ -101,7 +123,7 @@ class FaultInjector:
                 hint = f": it {fault.unaffected_connections}"
             elif type_ in PROXY_FAULTS:
                 hint = ": does your program connect to the address of the proxy?"
-            warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=3)
+            warnings.warn(f"the fault {type_} touched nothing{hint}", UntouchedFault, stacklevel=warning_stack_level)
 
     def _revert_abandoned_tasks(self) -> None:
         """Make sure that no abandoned task has an active fault, now or later.
@@ -148,7 +170,7 @@ class Proxy:
         self.host, self.port = ("", 0) if address.startswith(UNIX_PREFIX) else parse_address(address)
         self._injector = injector
 
-    def __getattr__(self, type_: str) -> Callable[..., AbstractContextManager[Fault]]:
+    def __getattr__(self, type_: str) -> Callable[..., ProxyFault]:
         """Return the method for the fault `type_`. The method returns a context manager that injects the fault."""
         if type_ not in PROXY_FAULTS:
             suggestion = closest_match(type_, PROXY_FAULTS)
@@ -156,7 +178,7 @@ class Proxy:
             raise AttributeError(f"there is no fault {type_!r} for proxies{hint}", name=type_, obj=self)
         declaration = proxy_fault_type(type_)
 
-        def fault(**parameters: Any) -> AbstractContextManager[Fault]:
+        def fault(**parameters: Any) -> ProxyFault:
             for name in parameters.keys() - set(declaration.parameters.__struct_fields__):
                 suggestion = closest_match(name, declaration.parameters.__struct_fields__)
                 raise TypeError(
@@ -169,7 +191,7 @@ class Proxy:
             camel_case_parameters = {
                 camel_case_names[name]: msgspec.to_builtins(value) for name, value in parameters.items()
             }
-            return self._injector.fault(type_, {**camel_case_parameters, "proxy": self.name})
+            return ProxyFault(self._injector, self.name, type_, camel_case_parameters)
 
         fault.__name__ = type_
         fault.__doc__ = declaration.summary
@@ -178,6 +200,29 @@ class Proxy:
 
     def __dir__(self) -> list[str]:
         return [*super().__dir__(), *PROXY_FAULTS]
+
+
+class ProxyFault(ContextDecorator):
+    """The description of a fault at a proxy. As a context manager, it injects the fault for the block's duration."""
+
+    def __init__(self, injector: FaultInjector, proxy: str, type_: str, parameters: Mapping[str, Any]) -> None:
+        self.proxy = proxy
+        """The name under which the proxy is registered with the peer."""
+        self.type = type_
+        self.parameters = parameters
+        """The parameters as in an experiment document, but without `proxy`."""
+        self._injector = injector
+        self._injections: list[AbstractContextManager[Fault]] = []
+
+    def __enter__(self) -> Fault:
+        # The warning must point past this method and `contextlib`, at the test's `with` statement.
+        injection = self._injector.fault(self.type, {**self.parameters, "proxy": self.proxy}, warning_stack_level=4)
+        fault = injection.__enter__()
+        self._injections.append(injection)
+        return fault
+
+    def __exit__(self, *exception_info: Any) -> bool | None:
+        return self._injections.pop().__exit__(*exception_info)
 
 
 class Fault:
@@ -245,14 +290,14 @@ async def _inject(client: Client, document: Mapping[str, Any], task: str) -> Non
     A run's `active_ms` is the time at which its fault became active, or 0 until then.
     """
     try:
-        async with asyncio.timeout(_TRANSITION_TIMEOUT_SECONDS):
+        async with asyncio.timeout(TRANSITION_TIMEOUT_SECONDS):
             view = await client.submit(document, task_id=task)
             while view.status not in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
                 await asyncio.sleep(_POLL_INTERVAL_SECONDS)
                 view = await client.task(task)
     except TimeoutError:
         reason = _run_reason(await client.task(task))
-        raise InjectionFailed(f"{task} was not active within {_TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
+        raise InjectionFailed(f"{task} was not active within {TRANSITION_TIMEOUT_SECONDS:.0f} s: {reason}") from None
     if view.status in FINAL_TASK_STATUSES and not any(run.active_ms for run in view.steps[0].runs):
         raise InjectionFailed(f"{task} could not be injected: {view.reason or _run_reason(view)}")
 
@@ -278,4 +323,4 @@ async def _withdraw(client: Client, document: dict[str, Any], task: str) -> None
 async def _revert(client: Client, task: str) -> TaskView:
     """Cancel the fault's task and wait until the fault is reverted."""
     await client.cancel(task, reason=_BLOCK_ENDED_REASON)
-    return await client.wait(task, timeout=_TRANSITION_TIMEOUT_SECONDS)
+    return await client.wait(task, timeout=TRANSITION_TIMEOUT_SECONDS)

@@ -42,6 +42,8 @@ class Trace(Record, frozen=True):
     """
     dropped_calls: Count = 0
     """The number of calls that are missing from `calls`, because there were too many."""
+    effective_faults: tuple[str, ...] = ()
+    """The faults in `affected` that have had any effect. Resetting an idle connection is one, but affects no call."""
 
 
 def merge_traces(traces: Sequence[Trace]) -> Trace:
@@ -53,4 +55,5 @@ def merge_traces(traces: Sequence[Trace]) -> Trace:
         clients=tuple(clients.values()),
         affected={fault_id: count for trace in traces for fault_id, count in trace.affected.items()},
         dropped_calls=sum(trace.dropped_calls for trace in traces),
+        effective_faults=tuple(sorted({fault_id for trace in traces for fault_id in trace.effective_faults})),
     )

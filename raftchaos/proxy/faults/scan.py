@@ -125,7 +125,7 @@ class Scan(TrafficFault):
 
     def complete_exchange(self, sequence: int, max_calls: int, proxies: Mapping[str, ProxySpec]) -> None:
         """Move up to `max_calls` of the recorded calls into `reply`. `proxies` is the same as for `prepare`."""
-        traces = [Trace(affected=self._take_affected_counts())]
+        traces = [self._take_effects()]
         has_more = False
         for proxy, recorder in list(self._recorders.items()):
             recorded = recorder.take(max_calls)
@@ -139,12 +139,15 @@ class Scan(TrafficFault):
         self.sequence = sequence
         self.reply = ScanReply(trace=merge_traces(traces), has_more=has_more)
 
-    def _take_affected_counts(self) -> dict[str, int]:
+    def _take_effects(self) -> Trace:
         counts = {}
+        effective_faults = []
         for hosted in (*self._reverted, *self._hosted.values()):
             count = hosted.fault.affected_call_count
             self.effect.add(TOUCHED_COUNTER, count - hosted.reported_calls)
             hosted.reported_calls = count
             counts[hosted.definition.id] = count
+            if count or hosted.fault.effect.report()[TOUCHED_COUNTER]:
+                effective_faults.append(hosted.definition.id)
         self._reverted.clear()
-        return counts
+        return Trace(affected=counts, effective_faults=tuple(effective_faults))

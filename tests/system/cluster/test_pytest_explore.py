@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import socket
+import sys
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -14,10 +16,14 @@ from pathlib import Path
 import grpc
 import pytest
 
+from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.explore import ExplorationFailed, ProxyFaultFactory
-from tests.support.processes.http_traffic import Upstream
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.services import account_service
 from tests.support.services.real_servers import redis
+from tests.support.terminal import accepts_connections
 
 DOWN: dict[str, ProxyFaultFactory] = {"down": lambda proxy: proxy.http_error(status_code=503)}
 ProxyOpener = Callable[[str], Proxy]
@@ -214,3 +220,82 @@ def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: ProxyOpener) -> None:
         raftchaos.explore(call, faults=DOWN)
     get(first)
     get(second)
+
+
+def test_resetting_an_idle_connection_counts_as_an_effect(raftchaos: Chaos, tmp_path: Path) -> None:
+    with (
+        redis(tmp_path) as port,
+        raftchaos.proxy("redis", f"127.0.0.1:{port}") as cache,
+        closing(Carts(cache)) as carts,
+    ):
+
+        def page() -> None:
+            with suppress(OSError):
+                carts.ping()
+
+        assert raftchaos.explore(page, known=[["redis.slow"]]).held == [("redis.down",)]
+
+
+def test_an_exploration_is_one_task(raftchaos: Chaos, web: ProxyOpener) -> None:
+    first = web("a")
+    second = web("b")
+    earlier_ids = {task.id for task in raftchaos.call_api(lambda client: client.tasks()).tasks}
+    faults: dict[str, ProxyFaultFactory] = {**DOWN, "slow": lambda proxy: proxy.latency(latency_ms=5)}
+    weak_spots = raftchaos.explore(lambda: get(first, second), faults=faults)
+    assert weak_spots == [("a.down", "b.down")]
+    assert weak_spots.held == [("a.down",), ("a.slow",), ("a.down", "b.slow")]
+    tasks = raftchaos.call_api(lambda client: client.tasks()).tasks
+    own_prefix = raftchaos._member.task_id_prefix
+    assert [task.verdict for task in tasks if task.id.startswith(own_prefix) and task.id not in earlier_ids] == [
+        "passed"
+    ]
+
+
+async def test_an_async_function_runs_in_the_task_of_the_test(raftchaos: Chaos) -> None:
+    async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(ConnectionError):
+            writer.write(await reader.readline())
+
+    test_task = asyncio.current_task()
+    async with await asyncio.start_server(greet, "127.0.0.1", 0) as server:
+        with raftchaos.proxy("echo", f"127.0.0.1:{server.sockets[0].getsockname()[1]}") as echo:
+
+            async def call() -> bool:
+                assert asyncio.current_task() is test_task
+                reader, writer = await asyncio.open_connection(echo.host, echo.port)
+                with closing(writer):
+                    writer.write(b"hello\n")
+                    return await reader.readline() == b"hello\n"
+
+            assert await raftchaos.explore(call, known=[["echo.slow"]]) == [("echo.down",)]
+
+            async def hang_under_a_fault() -> None:
+                with suppress(OSError):
+                    if await call():
+                        return
+                timeout.reschedule(0)
+                await asyncio.Event().wait()
+
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(None) as timeout:
+                    await raftchaos.explore(hang_under_a_fault)
+            assert await call(), "canceling the search has reverted its fault"
+
+
+def test_the_proxies_that_a_program_gets_during_the_search_are_explored(raftchaos: Chaos) -> None:
+    port = free_port()
+    with (
+        closing(Upstream()) as users,
+        raftchaos.exec([sys.executable, account_service.__file__, str(port), str(users.port)]) as service,
+    ):
+        wait_until(lambda: accepts_connections(str(port)), 30, "the service listens")
+        assert not service.proxies
+
+        def account() -> bool:
+            return probe(port, "/account")[2] == 200
+
+        weak_spots = raftchaos.explore(account, faults=DOWN)
+        (proxy,) = service.proxies
+        assert weak_spots == [(f"{proxy.label}.down",)]
+        assert raftchaos.explore(account, faults=DOWN) == weak_spots
+        assert raftchaos.explore(account, faults=DOWN, proxies=[proxy]) == weak_spots
