@@ -161,15 +161,17 @@ def login_advice(draft: ApplicationDraft, options: ApplicationOptions) -> str:
     # The command is not repeated if it may contain credentials.
     has_credentials = draft.secrets or options.curls
     command = "raftchaos init …" if has_credentials else typed_command().replace(" --force", "")
+    command, separator, program = command.partition(" -- ")
+    ending = separator + program  # Options must precede the command that starts the service.
     problem = f"the application asks for a login: {_describe(trial)}"
     if page.html.login_form is not None:
         form_url = shlex.quote(page.url.partition("?")[0])
-        return f"{problem}. To log in with its form:\n  {command} --force --login {form_url} --user NAME"
+        return f"{problem}. To log in with its form:\n  {command} --force --login {form_url} --user NAME{ending}"
     if page.asks_for_basic_authentication:
-        return f"{problem}. To send a user name and password:\n  {command} --force --user NAME"
+        return f"{problem}. To send a user name and password:\n  {command} --force --user NAME{ending}"
     origin = trial.request.origin
     return (
-        f"{problem}. Run `{command} --force` with one of these:\n"
+        f"{problem}. Run `{command} --force{ending}` with one of these:\n"
         "  --header 'Authorization: Bearer TOKEN'    for an API token\n"
         f"  --login {origin}/LOGIN --user NAME    for a login form\n"
         "  --curl FILE    for any other login: FILE holds the login request, from the browser's Copy as cURL"

@@ -1,9 +1,10 @@
-"""The interactive prompts of `raftchaos init`: the service's address, its dependencies, its health, and its login."""
+"""The interactive prompts of `raftchaos init`: the service's command, address, dependencies, health and login."""
 
 from __future__ import annotations
 
 import asyncio
 import re
+import shlex
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -26,6 +27,29 @@ T = TypeVar("T")
 # The default answers to the questions about a healthy response.
 _AS_BEFORE_FAULT: Final = "as before the fault"
 _AUTOMATIC: Final = "automatic"
+_SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
+"""Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""
+
+
+def prompt_command() -> tuple[str, ...]:
+    """Prompt for the command that starts the service, and return its words. There are none if the user skips it."""
+    _echo_stderr("Which command starts your service? raftchaos will run it and scan it, so it must not be running now.")
+    _echo_stderr("Press Enter if the service runs in Docker Compose or elsewhere, or does not speak HTTP.")
+    return _prompt("   command", _parse_command, "")
+
+
+def _parse_command(text: str) -> tuple[str, ...]:
+    try:
+        words = tuple(shlex.split(text))
+    except ValueError as error:
+        raise UsageError(f"the command is incomplete: {str(error).lower()}") from None
+    return ("sh", "-c", text) if _SHELL_SYNTAX.search(text.strip()) else words
+
+
+def prompt_page() -> str:
+    """Prompt for the URL of a page of a service that is not running yet."""
+    _echo_stderr("Which page should be scanned? Choose one that uses all dependencies, such as /cart.")
+    return _prompt("   URL", parse_service_location).url
 
 
 def prompt_service() -> Service:
@@ -108,7 +132,7 @@ def _parse_optional_milliseconds(text: str) -> int | None:
 
 def prompt_login(form_url: str) -> FormCredentials | None:
     """Prompt for the user name and password for a login form. Return None if the user enters no name."""
-    _echo_stderr("4. The page needs a login. The password is stored outside the files that you commit.")
+    _echo_stderr("The page needs a login. The password is stored outside the files that you commit.")
     user = _prompt("   user name", str, "")
     return FormCredentials(form_url, user, read_password(user)) if user else None
 

@@ -1,6 +1,8 @@
 """`raftchaos init`: generate the first experiments for a service, and the configuration of their peer.
 
-The experiments refer to an Application document, which holds the service's login and requests.
+The experiments refer to an Application document, which holds the service's login and requests. Given the command that
+starts the service, `init` scans it and saves an experiment for each finding (`raftchaos.cli.init_scan`). The rest of
+this text is about a service that raftchaos cannot start.
 
 The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service. With
 `--weak-spots`, the command also writes an *exploration*: an automatic search for the smallest sets of faults that break
@@ -20,7 +22,8 @@ import click
 
 from raftchaos.address import HTTP_PREFIX, describe_address_change, is_loopback, parse_address
 from raftchaos.cli.local_peer import manual_start_reason
-from raftchaos.cli.options import Milliseconds, output_option
+from raftchaos.cli.options import Milliseconds, client_options
+from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
 from raftchaos.config import peer_settings, read_config, sanitize_name
 from raftchaos.errors import Conflict, UsageError
@@ -30,6 +33,7 @@ from raftchaos.identity.unix_socket import find_peer_pid
 
 if TYPE_CHECKING:
     from raftchaos.cli.init_application import ApplicationOptions
+    from raftchaos.cli.init_scan import ScanOptions
     from raftchaos.model.spec.application import ApplicationSpec
     from raftchaos.model.state.resolved import ResolvedProbe
     from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput
@@ -42,6 +46,10 @@ _PEER_HEADER: Final = """\
 # This peer has a proxy for each dependency of your service. `raftchaos run` starts it in the background if necessary.
 # To run it in a terminal of its own: raftchaos peer --config {file}
 # Your service connects to `listen` instead of `upstream`, and only while this peer runs.
+"""
+_SCAN_PEER_HEADER: Final = """\
+# This peer runs your scans and experiments. `raftchaos scan`, `exec` and `run` start it in the background if necessary.
+# To run it in a terminal of its own: raftchaos peer --config {file}
 """
 _APPLICATION_HEADER: Final = """\
 # The experiments probe every request in this file. To test another page, add it to `requests`.
@@ -74,7 +82,20 @@ class _Subject(NamedTuple):
     """The newly generated application, or None if the file is not written."""
 
 
-@click.command("init")
+class _CommandWithProgram(click.Command):
+    """A command that takes the words after `--` as a program. click would assign the first of them to DIR."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        end = args.index("--") if "--" in args else len(args)
+        remaining = super().parse_args(ctx, args[:end])
+        ctx.params["program"] = tuple(args[end + 1 :])
+        return remaining
+
+    def collect_usage_pieces(self, ctx: click.Context) -> list[str]:
+        return [*super().collect_usage_pieces(ctx), "[-- COMMAND [ARGUMENTS]...]"]
+
+
+@click.command("init", cls=_CommandWithProgram)
 @click.argument("folder", metavar="[DIR]", default="chaos", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--service",
@@ -113,7 +134,7 @@ class _Subject(NamedTuple):
     "--depends-on",
     metavar="[NAME=]HOST:PORT",
     multiple=True,
-    help="A dependency of the service; may also be https://HOST. Repeatable.",
+    help="Without COMMAND: a dependency of the service; may also be https://HOST. Repeatable.",
 )
 @click.option(
     "--below-ms",
@@ -133,7 +154,10 @@ class _Subject(NamedTuple):
     is_flag=True,
     help="Also write a search for weak spots, and add the proxy that it needs in front of your service.",
 )
-@output_option
+@allow_host_option
+@timeout_option
+@start_timeout_option
+@client_options
 def command(
     folder: Path,
     depends_on: tuple[str, ...],
@@ -141,39 +165,122 @@ def command(
     status: str | None,
     force: bool,
     weak_spots: bool,
+    program: tuple[str, ...],
+    hosts: tuple[str, ...],
+    timeout: float,
+    start_timeout: float | None,
+    peers: str,
     output: str,
     **application_options: Any,
-) -> None:
-    """Write the first experiments for your service, and the settings of their peer, to DIR (default: chaos).
+) -> int:
+    """Scan your service, and write its first experiments and the settings of their peer to DIR (default: chaos).
 
-    Asks for the address of your service, its dependencies (suggested from the open connections of this machine), what
-    counts as healthy, and a login if it needs one. With --service and --depends-on it asks none of this.
+    With the COMMAND that starts the service, it runs a scan and saves an experiment for each finding. No address has to
+    change. Without COMMAND, for a service in Docker Compose or elsewhere, it writes a proxy and four experiments for
+    each dependency. In a terminal, it asks for what the options do not say.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
 
     \b
     Examples:
       raftchaos init
+      raftchaos init --service http://127.0.0.1:8080/cart --service /orders -- uvicorn shop:app --port 8080
       raftchaos init --service http://127.0.0.1:8080/cart --service /orders --depends-on 127.0.0.1:6379
       raftchaos init --service http://127.0.0.1:8080/cart --login /login --user alice
       raftchaos init --service http://127.0.0.1:8080/api/cart --curl login.txt
       raftchaos init --har session.har
     """
-    from raftchaos.cli.init_application import ApplicationOptions, draft_notes, login_advice, print_trials
+    from raftchaos.cli.init_application import ApplicationOptions
+    from raftchaos.cli.init_prompts import prompt_command
+    from raftchaos.cli.init_scan import ScanOptions, scan_and_save
+    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria, parse_status
+
+    options = ApplicationOptions(**application_options)
+    criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
+    if not (program or options.has_requests or depends_on or weak_spots) and _has_terminal():
+        _check_overwrite([folder / _CONFIG_FILE_NAME], force)
+        program = prompt_command()
+    if not program:
+        if hosts or start_timeout is not None:
+            raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
+        subject = _describe_subject(folder, options, depends_on, criteria, force=force)
+        _write_proxy_project(folder, subject, options, output, force=force, weak_spots=weak_spots)
+        return 0
+    if depends_on or weak_spots:
+        raise UsageError(
+            "--depends-on and --weak-spots do not apply to a command: its scan finds the dependencies by itself",
+            hint="leave them out; to include a dependency on another machine, name it with --allow-host",
+        )
+    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, output)
+    project_files = _write_scan_project(folder, options, criteria, scan_options, force=force)
+    file = folder / APPLICATION_FILE_NAME
+    return scan_and_save(_parse_application(file, read_text(file)), file, project_files, scan_options)
+
+
+def _write_scan_project(
+    folder: Path, options: ApplicationOptions, criteria: HealthCriteria, scan_options: ScanOptions, *, force: bool
+) -> list[Path]:
+    """Write the peer's settings and, unless it is kept, the application. Return the files."""
+    from raftchaos.cli.init_application import draft_notes, login_advice, print_trials, read_application_input
+    from raftchaos.cli.init_prompts import prompt_page
+    from raftchaos.cli.init_scan import service_running
+    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
+    from raftchaos.onboarding.peer import plan_peer
+    from raftchaos.onboarding.service import parse_service_location
+
+    config_file = folder / _CONFIG_FILE_NAME
+    file = folder / APPLICATION_FILE_NAME
+    keeps_application = file.exists() and not any([*options, *criteria])
+    is_interactive = not (options.has_requests or keeps_application)
+    _require_terminal({"--service": is_interactive})
+    experiment_files = sorted((folder / "experiments").glob("*.yaml"))
+    _check_overwrite([config_file, *([] if keeps_application else [file]), *experiment_files], force)
+    draft = None
+    if keeps_application:
+        service = _kept_service(file)
+    else:
+        if is_interactive:
+            options = options._replace(services=[prompt_page()])
+        given = read_application_input(options)
+        origin = given.all_requests[0].origin
+        service = parse_service_location(origin)
+        with service_running(origin, scan_options):
+            draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
+    header = _SCAN_PEER_HEADER.format(file=shlex.quote(str(config_file)))
+    texts = {config_file: header + as_yaml([plan_peer(service, (), config_file).settings])}
+    if draft is not None:
+        texts[file] = _application_text(draft)
+    _write_files(texts)
+    notes = []
+    if draft is not None:
+        print_trials(draft)
+        secret_dir = peer_settings({}, read_config(config_file)).secret_dir
+        advice = login_advice(draft, options) if criteria.status is None else ""
+        notes = [*draft_notes(draft), *_store_secrets(draft, service, secret_dir), advice]
+    _print_notes(notes)
+    print_note(sanitize(f"wrote {', '.join(map(str, texts))}"))
+    return list(texts)
+
+
+def _write_proxy_project(
+    folder: Path, subject: _Subject, options: ApplicationOptions, output: str, *, force: bool, weak_spots: bool
+) -> None:
+    """Write the application, a proxy and the standard experiments for each dependency, and show the next steps."""
+    from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
+    from raftchaos.cli.init_scan import scan_command
     from raftchaos.onboarding.clusters import detect_clusters
     from raftchaos.onboarding.credentials import copy_secrets
-    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
     from raftchaos.onboarding.explore import unsupported_reason
     from raftchaos.onboarding.peer import plan_peer
     from raftchaos.onboarding.service import check_readiness
 
-    options = ApplicationOptions(**application_options)
-    criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
-    subject = _describe_subject(folder, options, depends_on, criteria, force=force)
     addresses = [address for _, address in subject.dependencies]
     reason_against_search = unsupported_reason(subject.service, addresses)
     if weak_spots and reason_against_search:
-        raise UsageError(f"a search for weak spots {reason_against_search}", hint="leave out --weak-spots")
+        hint = "leave out --weak-spots"
+        if subject.service.url:
+            hint += ", and then run `raftchaos scan`, which also finds weaknesses at databases and caches"
+        raise UsageError(f"a search for weak spots {reason_against_search}", hint=hint)
 
     config_file = folder / _CONFIG_FILE_NAME
     cluster_kinds = asyncio.run(detect_clusters(addresses))
@@ -198,10 +305,15 @@ def command(
     # Without the login that they need, the probes would only repeat the advice in less helpful words.
     notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
     notes += [*_proxy_notes(peer, cluster_kinds, config_file), advice]
+    _print_notes(notes)
+    search_command = "" if weak_spots or reason_against_search else _search_command(folder, subject.dependencies)
+    scan = scan_command(subject.application_file) if subject.application_text else ""
+    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, scan, search_command)
+
+
+def _print_notes(notes: Iterable[str]) -> None:
     for note in filter(None, notes):
         print_note(sanitize(f"note: {note}"))
-    search_command = "" if weak_spots or reason_against_search else _search_command(folder, subject.dependencies)
-    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, search_command)
 
 
 def _describe_subject(
@@ -210,7 +322,6 @@ def _describe_subject(
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
     from raftchaos.cli.init_prompts import prompt_dependencies, prompt_health_criteria
     from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, parse_dependency
-    from raftchaos.onboarding.service import parse_service_location
 
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
@@ -220,10 +331,8 @@ def _describe_subject(
     _check_overwrite([folder / _CONFIG_FILE_NAME, *([] if keeps_application else [file])], force)
     dependencies = [parse_dependency(text) for text in depends_on]
     if keeps_application:
-        text = read_text(file)
-        service = parse_service_location(_parse_application(file, text).base_url)
-        print_note(sanitize(f"note: keeping {file}; to replace it, pass --service, --curl or --har"))
-        return _Subject(service, dependencies or prompt_dependencies(service), criteria, file, text)
+        service = _kept_service(file)
+        return _Subject(service, dependencies or prompt_dependencies(service), criteria, file, read_text(file))
     service, given = _locate_service(options)
     dependencies = dependencies or prompt_dependencies(service)
     if is_interactive:
@@ -234,10 +343,23 @@ def _describe_subject(
     return _Subject(service, dependencies, criteria, file, _application_text(draft), draft)
 
 
+def _kept_service(file: Path) -> Service:
+    """Return the service of an existing application, and tell the user that its file is kept."""
+    from raftchaos.onboarding.service import parse_service_location
+
+    service = parse_service_location(_parse_application(file, read_text(file)).base_url)
+    print_note(sanitize(f"note: keeping {file}; to replace it, pass --service, --curl or --har"))
+    return service
+
+
+def _has_terminal() -> bool:
+    return sys.stdin is not None and sys.stdin.isatty()
+
+
 def _require_terminal(is_missing_by_option: Mapping[str, bool]) -> None:
     """Raise `UsageError` if an option is missing and there is no terminal on which to ask for it."""
     missing_options = [name for name, is_missing in is_missing_by_option.items() if is_missing]
-    if missing_options and (sys.stdin is None or not sys.stdin.isatty()):
+    if missing_options and not _has_terminal():
         raise UsageError(
             f"there is no terminal to ask for {', '.join(missing_options)}",
             hint=RunCommand("for an example with options", "raftchaos init --help"),
@@ -390,13 +512,19 @@ def _write_files(texts: Mapping[Path, str]) -> None:
 
 
 def _show_next_steps(
-    output: str, project_files: Sequence[Path], files: Sequence[Path], peer: PlannedPeer, search_command: str
+    output: str,
+    project_files: Sequence[Path],
+    files: Sequence[Path],
+    peer: PlannedPeer,
+    scan_command: str,
+    search_command: str,
 ) -> None:
     """Print the written files and the next steps.
 
     Args:
         project_files: The peer's configuration, followed by the application if it was written.
         files: The experiments.
+        scan_command: The command that scans the service through the proxies. It is empty if that is impossible.
         search_command: The command that would add an exploration. It is suggested unless it is empty.
     """
     config = project_files[0]
@@ -414,7 +542,11 @@ def _show_next_steps(
     start_command = (
         f"raftchaos peer --config {shlex.quote(str(config))}" if reason_for_manual_start else f"{run_command} --dry-run"
     )
-    commands = [start_command, f"{run_command} --wait"]
+    experiment_command = f"{run_command} --wait"
+    commands = [start_command, *filter(None, [scan_command]), experiment_command]
+    third_step = ["3. See whether it survives:"]
+    if scan_command:
+        third_step = ["3. Find its weaknesses:", f"     {scan_command}", "   Or see whether it survives one fault:"]
     lines = [
         f"wrote {', '.join(map(str, project_files))}, and {len(files)} experiments in {files[0].parent}",
         "",
@@ -422,8 +554,8 @@ def _show_next_steps(
         f"     {start_command}",
         "2. Point your service at them, and restart it:",
         *(f"     {describe_address_change(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
-        "3. See whether it survives:",
-        f"     {commands[1]}",
+        *third_step,
+        f"     {experiment_command}",
         f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
     ]
     if peer.entry:

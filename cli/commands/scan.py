@@ -5,34 +5,32 @@
 
 from __future__ import annotations
 
-import signal
+import functools
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, assert_never
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from raftchaos.cli.connection import call_peer
-from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.options import client_options
+from raftchaos.cli.scan_run import (
+    DEFAULT_APPLICATION,
+    allow_host_option,
+    positive_duration,
+    print_scan_notes,
+    run_scan,
+    start_timeout_option,
+    timeout_option,
+)
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
     from raftchaos.model.scan.results import ScanResult
-    from raftchaos.scan.plan import ApplicationFile, ScanNotice, ScanPlan
+    from raftchaos.scan.plan import ApplicationFile, ScanPlan
     from raftchaos.scan.workflow import Scan
-
-DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
-_MAX_DURATION_SECONDS: Final = 6 * 3600
-
-
-def _positive_duration(text: str) -> float:
-    seconds = duration_seconds(text)
-    if not 0 < seconds <= _MAX_DURATION_SECONDS:
-        raise click.BadParameter(f"found {text!r}, expected more than 0 s and at most 6 h")
-    return seconds
 
 
 @dataclass(frozen=True)
@@ -80,13 +78,7 @@ class _Options:
 )
 @click.option("--openapi", metavar="FILE|URL", help="Scan the operations of this OpenAPI or Swagger document.")
 @click.option("--allow-writes", is_flag=True, help="With --openapi: also send POST, PUT and PATCH requests.")
-@click.option(
-    "--allow-host",
-    "hosts",
-    metavar="HOST[:PORT]",
-    multiple=True,
-    help="Also inject faults into the command's connections to this host or tunnel. Repeatable.",
-)
+@allow_host_option
 @click.option(
     "--ca-file",
     "ca_files",
@@ -98,23 +90,11 @@ class _Options:
 @click.option(
     "--proxy", "proxies", metavar="NAME", multiple=True, help="Use only these of the configured proxies. Repeatable."
 )
-@click.option(
-    "--timeout",
-    type=_positive_duration,
-    default="10s",
-    show_default=True,
-    metavar="TIME",
-    help="How long a request may wait for a dependency that hangs, and how long recovery may take.",
-)
-@click.option(
-    "--start-timeout",
-    type=_positive_duration,
-    metavar="TIME",
-    help="How long the service may take to start; default 60s, or 3s without a command.",
-)
+@timeout_option
+@start_timeout_option
 @click.option(
     "--max-duration",
-    type=_positive_duration,
+    type=positive_duration,
     default="10m",
     show_default=True,
     metavar="TIME",
@@ -164,7 +144,6 @@ def command(**values: Any) -> int:
       raftchaos scan -- pytest tests/integration/test_checkout.py
     """
     from raftchaos.cli.files import check_report
-    from raftchaos.cli.local_peer import provisional_peer
     from raftchaos.model.state.statuses import EXIT_CODES
 
     options = _Options(**values)
@@ -172,16 +151,7 @@ def command(**values: Any) -> int:
         check_report(file)
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
-    project_files = [] if plan.application is None else [plan.application.file]
-    with provisional_peer(options.peers, project_files, for_scan=True) as peers:
-        from raftchaos.scan.workflow import Scan
-
-        scan = Scan(plan)
-        try:
-            result = _run(scan, peers)
-        except (KeyboardInterrupt, SystemExit):
-            _show_partial_result(scan, options, accepted)
-            raise
+    scan, result = run_scan(plan, options.peers, functools.partial(_show_result, options=options, accepted=accepted))
     if result is None:
         _show_dry_run(scan, options.output)
         return 0
@@ -268,35 +238,6 @@ def _read_application(options: _Options) -> ApplicationFile | None:
     return ApplicationFile(applications[0].spec, file, is_default)
 
 
-def _run(scan: Scan, peers: str) -> ScanResult | None:
-    from raftchaos.cli.runner import cancel_on_signal
-    from raftchaos.cli.views.scan import scan_display
-
-    with scan_display(scan.addresses, scan.untouched) as display:
-
-        def on_notice(notice: ScanNotice) -> None:
-            display.print_line(_describe_notice(notice))
-
-        # The faults must run on this machine, so a stored login for another cluster is no substitute for its peer.
-        return call_peer(
-            peers, lambda client: cancel_on_signal(scan.run(client, display.update, on_notice)), allow_fallback=False
-        )
-
-
-def _describe_notice(notice: ScanNotice) -> str:
-    from raftchaos.scan import plan
-
-    match notice:
-        case plan.CaptureSkipped(explanation):
-            return f"note: {explanation}. Only the configured proxies get faults."
-        case plan.StillWaitingForService(origins, timeout_seconds):
-            return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
-        case plan.ApplicationIgnored(file):
-            return f"note: the command does not start the application of {file}, so it is scanned as a test command."
-        case _:
-            assert_never(notice)
-
-
 def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanReport:
     """Print the result, write the files that the user asked for, and return the report."""
     from raftchaos.cli.files import write_reports
@@ -304,10 +245,7 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Se
     from raftchaos.report.scan.summary import build_scan_report
 
     report = build_scan_report(result, scan.task_id, accepted)
-    if scan.end_error is not None:
-        print_note(f"note: {scan.end_error.message}")
-    if scan.log_file is not None:
-        print_note(f"The output of the service is in {scan.log_file}.")
+    print_scan_notes(scan)
     try:
         show(options.output, report, *scan_parts(report))
     finally:  # The files are written even if standard output is closed.
@@ -319,17 +257,6 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Se
             for file in write_experiments(options.experiments_folder, result, scan.sources):
                 print_note(f"wrote {file}")
     return report
-
-
-def _show_partial_result(scan: Scan, options: _Options, accepted: Sequence[AcceptedFinding]) -> None:
-    """Print the findings of an interrupted scan. Many users press Ctrl-C twice, which must not cut this short."""
-    previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
-    try:
-        print_note("interrupted; the scan's faults are reverted")
-        if scan.result is not None:
-            _show_result(scan, scan.result, options, accepted)
-    finally:
-        signal.signal(signal.SIGINT, previous_handler)
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:

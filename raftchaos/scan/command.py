@@ -35,24 +35,17 @@ def _public_name(command: Sequence[str]) -> str:
     return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
 
 
-class ScannedCommand:
-    """The command of a scan, with its output in a log file. At most one instance of it runs at a time.
+class LoggedCommand:
+    """A command with its output in a log file. At most one instance of it runs at a time.
 
     This is an asynchronous context manager. On exit it stops the command with its descendants, and removes the log
     unless `keep_log` was called.
     """
 
-    def __init__(self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]) -> None:
-        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
-
-        self.arguments = plan.command
-        self.name = _public_name(plan.command)
-        self.capture: Capture = Capture(client, hosts=plan.hosts)
-        self.is_captured = True
-        """Whether connections are captured. It is known once the command has been started."""
-        self._on_notice = on_notice
+    def __init__(self, arguments: Sequence[str], ca_files: tuple[Path, ...] = ()) -> None:
+        self.arguments = tuple(arguments)
         self._process: SupervisedProcess | None = None
-        self._ca_files = plan.ca_files
+        self._ca_files = ca_files
         self._keeps_log = False
         self._cleanup = contextlib.AsyncExitStack()
 
@@ -64,13 +57,19 @@ class ScannedCommand:
             cleanup.callback(self._remove_log)
             # In append mode, the output continues at the beginning after the file was emptied.
             self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
-            await cleanup.enter_async_context(self.capture)
+            await self._acquire_resources(cleanup)
             cleanup.push_async_callback(self.stop)
             self._cleanup = cleanup.pop_all()
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self._cleanup.aclose()
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        """Acquire what must outlast the command's processes. A plain command needs nothing."""
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        return await start_process(self.arguments, options)
 
     def _remove_log(self) -> None:
         if not self._keeps_log:
@@ -107,12 +106,7 @@ class ScannedCommand:
             await self._process.start()
             return self._process
         options = ProcessOptions(stdout=self._log, stderr=self._log, ca_files=self._ca_files)
-        try:
-            self._process = await self.capture.start(self.arguments, options)
-        except CaptureUnavailable as error:
-            self.is_captured = False
-            self._on_notice(CaptureSkipped(error.message))
-            self._process = await start_process(self.arguments, options)
+        self._process = await self._start_first_instance(options)
         return self._process
 
     async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
@@ -136,6 +130,31 @@ class ScannedCommand:
         """Stop the command and its descendants."""
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
+
+
+class ScannedCommand(LoggedCommand):
+    """The command of a scan, whose connections are captured if this machine allows that."""
+
+    def __init__(self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]) -> None:
+        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
+
+        super().__init__(plan.command, plan.ca_files)
+        self.name = _public_name(plan.command)
+        self.capture: Capture = Capture(client, hosts=plan.hosts)
+        self.is_captured = True
+        """Whether connections are captured. It is known once the command has been started."""
+        self._on_notice = on_notice
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        await cleanup.enter_async_context(self.capture)
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        try:
+            return await self.capture.start(self.arguments, options)
+        except CaptureUnavailable as error:
+            self.is_captured = False
+            self._on_notice(CaptureSkipped(error.message))
+            return await super()._start_first_instance(options)
 
 
 class CommandRequest:

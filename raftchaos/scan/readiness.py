@@ -44,6 +44,17 @@ async def is_running(origin: str) -> bool:
     return not _is_unanswered(outcome)
 
 
+async def wait_until_running(origin: str, deadline: float) -> bool:
+    """Wait until `is_running` holds or the deadline (monotonic) has passed, and return whether it holds."""
+    if await wait_until_listening([origin], deadline) is not None:
+        return False
+    while not await is_running(origin):
+        if time.monotonic() >= deadline:
+            return False
+        await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+    return True
+
+
 async def wait_until_listening(origins: Iterable[str], deadline: float) -> str | None:
     """Wait until all origins accept connections. Return one that does not by the deadline (monotonic), or None."""
     for origin in origins:

@@ -17,7 +17,7 @@ import asyncio
 import contextlib
 import dataclasses
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -33,7 +33,7 @@ from raftchaos.model.scan.results import NotReached, NotReachedReason, ScannedRe
 from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
 from raftchaos.report.scan.experiments import ApplicationSource, CommandSource, RequestSource, UrlSource
 from raftchaos.scan import openapi, readiness
-from raftchaos.scan.command import CommandRequest, ScannedCommand
+from raftchaos.scan.command import CommandRequest, LoggedCommand, ScannedCommand
 from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.plan import (
     ApplicationIgnored,
@@ -239,11 +239,7 @@ class Scan:
         default_file = application.file if application is not None and application.is_default else None
         if all(await asyncio.gather(*map(readiness.is_running, self._origins))):
             if default_file is None:
-                raise ScanNotStarted(
-                    StartProblem.ALREADY_RUNNING,
-                    f"{self._origins[0]} already responds, although the command has not been started",
-                    hint="stop that service: the scan must start it in order to see its connections",
-                )
+                raise _already_running_error(self._origins[0])
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
         requests = await command.start_and_wait_for(lambda: self._prepare_requests(command))
@@ -254,11 +250,7 @@ class Scan:
         if exit_code == 0 and default_file is not None:
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
-        raise ScanNotStarted(
-            StartProblem.COMMAND_EXITED,
-            f"the command {_describe_exit(exit_code)} before the scan began; {command.describe_output()}",
-            hint="the command must start the service and stay in the foreground; to scan tests, name no requests",
-        )
+        raise _exited_error(command, exit_code, "; to scan tests, name no requests")
 
     async def _prepare_tests(self, command: ScannedCommand) -> _Subject:
         request = CommandRequest(command)
@@ -342,11 +334,7 @@ class Scan:
         if command is None:
             hint = "start the service first, or put its command after `--`"
             return ScanNotStarted(StartProblem.NO_RESPONSE, message, hint=hint)
-        return ScanNotStarted(
-            StartProblem.NO_RESPONSE,
-            f"{message}; {command.describe_output()}",
-            hint="check the host and the port, or allow more time with --start-timeout",
-        )
+        return _silent_command_error(message, command)
 
     def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedCommand | None) -> ScanNotStarted:
         if not failures:
@@ -382,6 +370,50 @@ class Scan:
         if any(entry.reason in OVERRIDABLE_REASONS for entry in untouched):
             hint = "if it is safe to disturb your connections to one of them, name it with --allow-host"
         return ScanNotStarted(StartProblem.NO_DEPENDENCY, message, hint=hint)
+
+
+@contextlib.asynccontextmanager
+async def running_service(arguments: Sequence[str], origin: str, start_timeout: float) -> AsyncIterator[None]:
+    """Run a service without capture for the duration of the block, so that its requests can be tried before a scan.
+
+    Raises:
+        ScanNotStarted: The service does not respond at `origin`, or another one already does.
+        UsageError: The command cannot be started.
+    """
+    if await readiness.is_running(origin):
+        raise _already_running_error(origin)
+    deadline = time.monotonic() + start_timeout
+    async with LoggedCommand(arguments) as command:
+        is_running = await command.start_and_wait_for(lambda: readiness.wait_until_running(origin, deadline))
+        if (exit_code := command.exit_code()) is not None:
+            raise _exited_error(command, exit_code)
+        if not is_running:
+            raise _silent_command_error(f"{origin} did not respond within {start_timeout:g} s", command)
+        yield
+
+
+def _already_running_error(origin: str) -> ScanNotStarted:
+    return ScanNotStarted(
+        StartProblem.ALREADY_RUNNING,
+        f"{origin} already responds, although the command has not been started",
+        hint="stop that service: the scan must start it in order to see its connections",
+    )
+
+
+def _exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
+    return ScanNotStarted(
+        StartProblem.COMMAND_EXITED,
+        f"the command {_describe_exit(exit_code)} before the scan began; {command.describe_output()}",
+        hint=f"the command must start the service and stay in the foreground{further_advice}",
+    )
+
+
+def _silent_command_error(message: str, command: LoggedCommand) -> ScanNotStarted:
+    return ScanNotStarted(
+        StartProblem.NO_RESPONSE,
+        f"{message}; {command.describe_output()}",
+        hint="check the host and the port, or allow more time with --start-timeout",
+    )
 
 
 def _read_openapi_file(file: Path) -> openapi.Json:

@@ -96,7 +96,7 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
     with redis(folder) as database:
         with running_server(folder, port, *program, str(database)):
             assert probe(port)[2] == 200  # This makes the service connect to Redis.
-            output = run_interactively(terminal, init, f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
+            output = run_interactively(terminal, init, "", f"127.0.0.1:{port}", f"redis=127.0.0.1:{database}", "", "")
         assert re.search(rf"1 +127\.0\.0\.1:{database} +Redis +your service is connected", output), output
         file = terminal.folder / "chaos" / "peer.yaml"
         settings = yaml.safe_load(file.read_text())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import signal
 import subprocess
 import sys
@@ -16,8 +17,8 @@ from raftchaos.identity.unix_socket import remove_stale_socket
 from raftchaos.scan.plan import StartProblem
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
-from tests.support.processes.http_traffic import Upstream
-from tests.support.services import account_service
+from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.services import account_service, token_service
 from tests.support.terminal import UserTerminal, accepts_connections
 
 
@@ -213,3 +214,33 @@ def test_without_capture_the_configured_proxies_are_the_targets(project: Project
     assert plan["targets"] == {"users": upstream}
     # `exec` does not wait for its supervisor, which may have to serve daemons.
     wait_until(lambda: not project.processes(), 30, "the service and the supervisor have ended")
+
+    assert not project.processes()
+
+
+def test_a_401_during_the_outage_of_an_opaque_store_is_found_among_other_traffic(project: Project) -> None:
+    store_port = free_port()
+    proxy_port = free_port()
+    proxy = {"name": "store", "listen": f"127.0.0.1:{proxy_port}", "upstream": f"127.0.0.1:{store_port}"}
+    config = project.folder / "chaos" / "peer.yaml"
+    config.write_text(json.dumps({**json.loads(config.read_text()), "proxies": [proxy]}))
+    project.start(f"{sys.executable} {token_service.__file__} {project.port} {store_port} {proxy_port}")
+    wait_until(lambda: accepts_connections(str(project.port)), 30, "the service listens")
+    report = project.scan("--timeout", "1", "--url", f"{project.origin}/data", code=1)
+    evidence = {finding["check"]: finding["evidence"] for finding in report["result"]["findings"]}
+    assert evidence["wrong_status"]["status"] == 401
+
+
+def test_init_scans_a_command_and_saves_experiments_that_its_next_steps_run(project: Project) -> None:
+    options = f"--force --service {project.origin}/account --timeout 1 -o json"
+    output = json.loads(project.type(f"raftchaos init {options} -- {shlex.join(project.service)}"))
+    config, application, *experiments = output["files"]
+    assert (config, application) == ("chaos/peer.yaml", "chaos/application.yaml")
+    assert len(experiments) == len(output["scan"]["findings"])
+    assert probe(project.port)[2] == "ConnectionRefusedError"
+
+    start_service, run_experiments, scan_again = output["commands"]
+    assert json.loads(project.type(scan_again.replace(" -- ", " --dry-run -o json -- ")))["requests"] == ["account"]
+    project.start(start_service)
+    wait_until(lambda: probe(project.port, "/account")[2] == 200, 30, "the service works")
+    project.type(f"{run_experiments} --dry-run")

@@ -195,7 +195,7 @@ def test_init_prompts_for_missing_options(
     if connected:
         quiet_machine += [Socket(("127.0.0.1", 6379), None, None)]
     chosen = "1" if connected else "cache.invalid:6379"
-    answers = ["/run/app.sock", "http://127.0.0.1:1/cart", "", "redis", chosen, "204", "soon", "800ms"]
+    answers = ["", "/run/app.sock", "http://127.0.0.1:1/cart", "", "redis", chosen, "204", "soon", "800ms"]
     monkeypatch.setattr("sys.stdin", FakeTerminal("\n".join(answers) + "\n"))
     result = raftchaos("init")
     assert result.code == 0, result.err
@@ -259,3 +259,22 @@ def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(
         entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}
         assert read_config(Path("chaos/peer.yaml"))["proxies"][3:] == [entry]
     assert not list(search_file.parent.glob("service-*")), "the service is not its own dependency"
+
+
+def test_a_service_with_a_database_and_a_cache_is_pointed_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
+    options = ["--service", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:5432", "--depends-on", "127.0.0.1:6379"]
+    refused = raftchaos("init", *options, "--weak-spots")
+    assert (refused.code, "`raftchaos scan`" in refused.err) == (2, True)
+    assert json.loads(raftchaos("init", *options, "-o", "json").out)["commands"][1] == "raftchaos scan"
+
+
+@pytest.mark.parametrize("is_typed", [True, False])
+def test_init_writes_nothing_if_the_command_exits(
+    raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, is_typed: bool
+) -> None:
+    url = f"http://127.0.0.1:{free_port()}/"
+    script = "echo $((6 * 7)); exit 3"
+    monkeypatch.setattr("sys.stdin", FakeTerminal(f"'unclosed\n{script}\n{url}\n"))
+    result = raftchaos("init") if is_typed else raftchaos("init", "--service", url, "--", "sh", "-c", script)
+    assert (result.code, "| 42" in result.err) == (4, True), result.err
+    assert not Path("chaos").exists()

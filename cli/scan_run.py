@@ -1,0 +1,120 @@
+"""The options and the execution of a scan, which `raftchaos scan` and `raftchaos init` share."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, assert_never
+
+import click
+
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import duration_seconds
+from raftchaos.cli.views.output import print_note
+
+if TYPE_CHECKING:
+    from raftchaos.model.scan.results import ScanResult
+    from raftchaos.scan.plan import ScanNotice, ScanPlan
+    from raftchaos.scan.workflow import Scan
+
+DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
+_MAX_DURATION_SECONDS: Final = 6 * 3600
+
+
+def positive_duration(text: str) -> float:
+    """Parse the value of an option that limits the time of a scan."""
+    seconds = duration_seconds(text)
+    if not 0 < seconds <= _MAX_DURATION_SECONDS:
+        raise click.BadParameter(f"found {text!r}, expected more than 0 s and at most 6 h")
+    return seconds
+
+
+allow_host_option = click.option(
+    "--allow-host",
+    "hosts",
+    metavar="HOST[:PORT]",
+    multiple=True,
+    help="Also inject faults into the command's connections to this host or tunnel. Repeatable.",
+)
+timeout_option = click.option(
+    "--timeout",
+    type=positive_duration,
+    default="10s",
+    show_default=True,
+    metavar="TIME",
+    help="How long a request may wait for a dependency that hangs, and how long recovery may take.",
+)
+start_timeout_option = click.option(
+    "--start-timeout",
+    type=positive_duration,
+    metavar="TIME",
+    help="How long the service may take to start; default 60s, or 3s without a command.",
+)
+
+
+def run_scan(
+    plan: ScanPlan, peers: str, show_partial_result: Callable[[Scan, ScanResult], object]
+) -> tuple[Scan, ScanResult | None]:
+    """Run a scan with live progress, starting a peer if necessary. The result is None after a dry run.
+
+    Args:
+        peers: The value of `--peer`.
+        show_partial_result: Prints the findings so far if the user interrupts the scan.
+    """
+    from raftchaos.cli.local_peer import provisional_peer
+
+    project_files = [] if plan.application is None else [plan.application.file]
+    with provisional_peer(peers, project_files, for_scan=True) as addresses:
+        from raftchaos.scan.workflow import Scan
+
+        scan = Scan(plan)
+        try:
+            return scan, _run(scan, addresses)
+        except (KeyboardInterrupt, SystemExit):
+            # Many users press Ctrl-C twice, which must not cut the findings short.
+            previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
+            try:
+                print_note("interrupted; the scan's faults are reverted")
+                if scan.result is not None:
+                    show_partial_result(scan, scan.result)
+            finally:
+                signal.signal(signal.SIGINT, previous_handler)
+            raise
+
+
+def print_scan_notes(scan: Scan) -> None:
+    """Print why the scan's task has no result, if it has none, and where the service's output is."""
+    if scan.end_error is not None:
+        print_note(f"note: {scan.end_error.message}")
+    if scan.log_file is not None:
+        print_note(f"The output of the service is in {scan.log_file}.")
+
+
+def _run(scan: Scan, peers: str) -> ScanResult | None:
+    from raftchaos.cli.runner import cancel_on_signal
+    from raftchaos.cli.views.scan import scan_display
+
+    with scan_display(scan.addresses, scan.untouched) as display:
+
+        def on_notice(notice: ScanNotice) -> None:
+            display.print_line(_describe_notice(notice))
+
+        # The faults must run on this machine, so a stored login for another cluster is no substitute for its peer.
+        return call_peer(
+            peers, lambda client: cancel_on_signal(scan.run(client, display.update, on_notice)), allow_fallback=False
+        )
+
+
+def _describe_notice(notice: ScanNotice) -> str:
+    from raftchaos.scan import plan
+
+    match notice:
+        case plan.CaptureSkipped(explanation):
+            return f"note: {explanation}. Only the configured proxies get faults."
+        case plan.StillWaitingForService(origins, timeout_seconds):
+            return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
+        case plan.ApplicationIgnored(file):
+            return f"note: the command does not start the application of {file}, so it is scanned as a test command."
+        case _:
+            assert_never(notice)
