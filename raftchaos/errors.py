@@ -323,7 +323,7 @@ def error_classes_by_code() -> dict[str, type[RaftchaosError]]:
     pending: list[type[RaftchaosError]] = [RaftchaosError]
     while pending:
         error_class = pending.pop()
-        classes_by_code[error_class.spec.code] = error_class
+        classes_by_code.setdefault(error_class.spec.code, error_class)  # A subclass may merely inherit its code.
         pending.extend(error_class.__subclasses__())
     return classes_by_code
 
