@@ -7,6 +7,7 @@ times: a call is *regular* if it follows every one of the last sends, more often
 
 from __future__ import annotations
 
+import math
 import statistics
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
@@ -27,6 +28,8 @@ COMMAND_SENDS: Final = 2
 """The number of runs of a command. It takes seconds, and brings its own pools and caches, so no run is warmer."""
 _RATE_MARGIN: Final = 2.0
 """The factor by which calls must exceed the background rate. A periodic poller never exceeds it in every send."""
+_MAX_COINCIDENCE: Final = 0.001
+"""The probability below which it is no coincidence that a background call occurred during every send."""
 _PATIENCE_SECONDS: Final = 1.5
 _PATIENCE_FACTOR: Final = 3.0
 """A request may take this long, plus this multiple of its normal time, to reconnect and to retry a few times."""
@@ -178,7 +181,7 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         return RequestProfile(traits.name, traits.writes, traits.is_concurrent, last.outcome, seconds)
 
     calls_by_key = [_group_by_key(sample.calls) for sample in warm_samples]
-    idle_calls_by_key = _group_by_key(background.calls)
+    idle_calls_by_key = _group_by_key(_unrelated_idle_calls(samples, background))
     window = max(sample.watched_until - sample.sent_at for sample in warm_samples)
     regular: dict[CallKey, DistinctCall] = {}
     for key in calls_by_key[-1]:
@@ -206,6 +209,22 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         linger_seconds=max([last.responded_at, *ends]) - last.responded_at,
         last_calls=last_calls,
     )
+
+
+def _unrelated_idle_calls(samples: Sequence[Sample], background: Background) -> list[Call]:
+    """Return the background calls without those that the request makes, too, as when other clients send it.
+
+    Such a call starts between each send and its response, although that time is too short for chance to explain it.
+    """
+    contents_in_flight = [{(call_key(call), call.digest) for call in _calls_in_flight(sample)} for sample in samples]
+    idle_counts = Counter((call_key(call), call.digest) for call in background.calls)
+    shared_contents = set()
+    for content in set.intersection(*contents_in_flight):
+        rate = idle_counts[content] / background.seconds
+        coincidence = math.prod(min(1.0, rate * (sample.responded_at - sample.sent_at)) for sample in samples)
+        if coincidence < _MAX_COINCIDENCE:
+            shared_contents.add(content)
+    return [call for call in background.calls if (call_key(call), call.digest) not in shared_contents]
 
 
 def _regular_call(

@@ -52,6 +52,13 @@ def test_a_call_that_a_slow_poller_also_makes_is_attributed():
     assert counts(learn([[QUERY]] * 4, idle_calls=[QUERY])) == {"SELECT carts": 1}
 
 
+def test_a_call_that_other_clients_also_cause_is_attributed_if_it_precedes_every_response():
+    quick = replace(sample([QUERY]), responded_at=0.005, watched_until=0.2)
+    assert counts(learn_profile(CART, [quick] * 4, Background((QUERY,) * 5))) == {"SELECT carts": 1}
+    slow = replace(quick, responded_at=0.15)
+    assert counts(learn_profile(CART, [slow] * 4, Background((QUERY,) * 5))) == {}
+
+
 def test_a_call_after_the_response_is_attributed():
     late = replace(sample([QUERY, call("redis", "SET")]), responded_at=0.0005)
     profile = learn_profile(CART, [late] * 4, Background())
