@@ -162,7 +162,7 @@ class Chaos(FaultInjector):
             commands=list(self._running_commands) if proxies is None else [],
             factories=faults,
             at_once=at_once,
-            known=[[names] if isinstance(names, str) else list(names) for names in known],
+            known_weak_spots=[[names] if isinstance(names, str) else list(names) for names in known],
             recovery_seconds=recover_within_seconds,
         )
         exploration = Exploration(self._member, settings)

@@ -99,7 +99,7 @@ class ExplorationSettings:
     """The running programs whose proxies get faults, too. The last one may get further proxies during the search."""
     factories: Mapping[str, ProxyFaultFactory] | None
     at_once: int
-    known: Sequence[Sequence[str]]
+    known_weak_spots: Sequence[Sequence[str]]
     recovery_seconds: float
 
 
@@ -282,7 +282,7 @@ class _Search:
                     raise TypeError(f"the fault {name!r} must come from a method of the proxy, such as proxy.latency()")
 
     def _check_known_faults(self) -> None:
-        for names in self._settings.known:
+        for names in self._settings.known_weak_spots:
             for name in names:
                 if name not in self._faults:
                     raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
@@ -293,7 +293,7 @@ class _Search:
             proxy_by_fault = {name: proxy.name for name, (proxy, _) in self._faults.items()}
             known_sets = [
                 tuple(name for name in self._faults if name in names)
-                for names in self._settings.known
+                for names in self._settings.known_weak_spots
                 if self._faults.keys() >= set(names)
             ]
             untried = search_minimal_sets(proxy_by_fault, results, self._settings.at_once, known_sets).untried
