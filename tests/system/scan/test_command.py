@@ -215,8 +215,6 @@ def test_without_capture_the_configured_proxies_are_the_targets(project: Project
     # `exec` does not wait for its supervisor, which may have to serve daemons.
     wait_until(lambda: not project.processes(), 30, "the service and the supervisor have ended")
 
-    assert not project.processes()
-
 
 def test_a_401_during_the_outage_of_an_opaque_store_is_found_among_other_traffic(project: Project) -> None:
     store_port = free_port()
