@@ -25,9 +25,8 @@ from raftchaos import limits
 from raftchaos.core.evaluation.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.core.fsm.task_summary import FinishedTask
 from raftchaos.model.explore.findings import Exploration
-from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS
+from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS, SCAN
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
@@ -165,10 +164,18 @@ def was_active_between(run: Run, since_ms: int, until_ms: int) -> bool:
     return 0 < run.active_ms <= until_ms and not 0 < run.ended_ms < since_ms
 
 
+class _FinishedStepFields(Struct):
+    """The field of a finished step that identifies a scan."""
+
+    faults: tuple[str, ...]
+
+
 class _FinishedTaskFields(Struct, rename="camel"):
     """The fields of a finished task (see `raftchaos.core.fsm.task_summary`) that are needed to find overlaps."""
 
     id: str
+    status: TaskStatus
+    steps: tuple[_FinishedStepFields, ...]
     started_ms: Count
     ended_ms: Count
     recovering_ms: Count = 0
@@ -178,6 +185,11 @@ class _FinishedTaskFields(Struct, rename="camel"):
     exploration: Exploration | None = None
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
+
+    @property
+    def is_completed_scan(self) -> bool:
+        """Whether the task is a scan that ran to its end."""
+        return self.status is TaskStatus.COMPLETED and any(SCAN in step.faults for step in self.steps)
 
 
 def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) -> Iterator[Confounder]:
@@ -196,7 +208,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         if finished.exploration and finished.exploration.look_only:
             continue
         # A scan waits for the service to recover from each of its faults, so one that has completed leaves no effects.
-        if finished.ended_ms < period_start_ms and _is_completed_scan(unpack(data, FinishedTask)):
+        if finished.ended_ms < period_start_ms and finished.is_completed_scan:
             continue
         if (
             finished.services
@@ -214,10 +226,6 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
     visible_ids = [task_id for task_id, namespace in namespace_by_task.items() if own_namespace in ("", namespace)]
     if namespace_by_task:
         yield OtherTasksActive(replace(NameSample.from_names(visible_ids), total=len(namespace_by_task)))
-
-
-def _is_completed_scan(finished: FinishedTask) -> bool:
-    return finished.is_scan and finished.status is TaskStatus.COMPLETED
 
 
 def _namespaces_of(state: ClusterState, task_id: str) -> tuple[str, tuple[str, ...]]:
