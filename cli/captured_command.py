@@ -75,5 +75,5 @@ def _print_event(event: CaptureEvent) -> None:
         if event.is_temporary:  # The user already knows the names of the other proxies.
             note(f'connections to {event.address} go through the proxy "{event.proxy}"')
     elif event.reason not in _UNREMARKABLE_REASONS:
-        advice = f" (to include it: --host {event.address})" if event.reason in OVERRIDABLE_REASONS else ""
+        advice = f" (to include it: --allow-host {event.address})" if event.reason in OVERRIDABLE_REASONS else ""
         note(f"no proxy for {event.address}: {describe_untouched(event.reason)}{advice}")

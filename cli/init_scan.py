@@ -117,7 +117,7 @@ def _commands(file: Path, options: ScanOptions) -> _Commands:
         exec_options = ["--peer", peer_settings({}, read_config(file.with_name("peer.yaml"))).listen]
     scan_options = list(peer_option)
     for host in options.hosts:
-        exec_options += ["--host", host]
+        exec_options += ["--allow-host", host]
         scan_options += ["--allow-host", host]
     return _Commands(
         shlex.join(["raftchaos", "exec", *exec_options, "--", *options.program]),

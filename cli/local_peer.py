@@ -47,7 +47,7 @@ _LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the 
 _POLL_INTERVAL_SECONDS: Final = 0.02
 
 
-def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "") -> str:
+def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_capture: bool = False) -> str:
     """Return the API addresses to call, starting a local peer if necessary.
 
     If the user passed `--peer` or has credentials for a cluster, return `peers` unchanged. Otherwise return the address
@@ -57,17 +57,18 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "")
         peers: The value of `--peer`.
         files: The experiment files, if any. The peer's configuration file is searched for near the first one.
         no_start_reason: If not empty, starting a peer is forbidden, and this text gives the reason in the error.
+        for_capture: Whether a captured command follows, which is not pointed at the addresses of proxies.
 
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
     """
-    with provisional_peer(peers, files, no_start_reason=no_start_reason) as addresses:
+    with provisional_peer(peers, files, no_start_reason=no_start_reason, for_capture=for_capture) as addresses:
         return addresses
 
 
 @contextlib.contextmanager
 def provisional_peer(
-    peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_scan: bool = False
+    peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_scan: bool = False, for_capture: bool = False
 ) -> Iterator[str]:
     """Yield what `ensure_peer` returns. A peer that this starts keeps running only if the block ends without an error.
 
@@ -77,7 +78,7 @@ def provisional_peer(
     with contextlib.ExitStack() as stack:
 
         def start_peer(settings: PeerSettings, config: Path | None) -> None:
-            stack.enter_context(_started_peer(settings, config, for_scan))
+            stack.enter_context(_started_peer(settings, config, for_scan, for_capture))
 
         yield _find_or_start_peer(peers, files, no_start_reason, start_peer)
 
@@ -270,7 +271,7 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
 
 
 @contextlib.contextmanager
-def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool) -> Iterator[None]:
+def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool, for_capture: bool) -> Iterator[None]:
     """Start the peer and wait until it is ready. If the block succeeds, keep the peer and print how to stop it.
 
     Raises:
@@ -318,7 +319,8 @@ def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool) -
         process.stdin.close()
     if process.poll() is not None:
         return
-    proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in settings.proxies)
+    announced_proxies = () if for_capture else settings.proxies
+    proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in announced_proxies)
     detail = f": {proxy_list}" if proxy_list else ""
     message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"
     if proxy_list:

@@ -65,7 +65,7 @@ def run_scan(
     from raftchaos.cli.local_peer import provisional_peer
 
     project_files = [] if plan.application is None else [plan.application.file]
-    with provisional_peer(peers, project_files, for_scan=True) as addresses:
+    with provisional_peer(peers, project_files, for_scan=True, for_capture=bool(plan.command)) as addresses:
         from raftchaos.scan.workflow import Scan
 
         scan = Scan(plan)
@@ -114,6 +114,8 @@ def _describe_notice(notice: ScanNotice) -> str:
             return f"note: {explanation}. Only the configured proxies get faults."
         case plan.StillWaitingForService(origins, timeout_seconds):
             return f"Waiting for {', '.join(origins)}, for at most {timeout_seconds:g} s."
+        case plan.RequestStillFails(request, detail, timeout_seconds):
+            return f"{request}: {detail}. In case the service is starting, retrying for at most {timeout_seconds:g} s."
         case plan.ApplicationIgnored(file):
             return f"note: the command does not start the application of {file}, so it is scanned as a test command."
         case _:

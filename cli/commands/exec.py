@@ -37,9 +37,9 @@ _SHARED_LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
     help="CA bundle that the program uses instead of the system's, such as one shipped in a package. May be repeated.",
 )
 @click.option(
-    "--host",
+    "--allow-host",
     "hosts",
-    metavar="NAME[:PORT]",
+    metavar="HOST[:PORT]",
     multiple=True,
     help="Also put a proxy in front of this host, although it is remote or behind a tunnel. May be repeated.",
 )
@@ -49,19 +49,19 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
 
     The program needs no changes. Each server on this machine gets a proxy when the program first connects to it, and
     the proxy's name is printed. Experiments can use that name for as long as the program runs. Connections to other
-    machines pass untouched, unless you name them with --host or have added a proxy for them. The program
+    machines pass untouched, unless you name them with --allow-host or have added a proxy for them. The program
     is made to trust the certificates with which the proxies read its HTTPS calls to those hosts.
 
     \b
     Examples:
       raftchaos exec -- python shop.py
-      raftchaos exec --host api.stripe.com -- npm start
+      raftchaos exec --allow-host api.stripe.com -- npm start
     """
     from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured
     from raftchaos.cli.local_peer import ensure_peer
 
-    peers = ensure_peer(peers, ())
+    peers = ensure_peer(peers, (), for_capture=True)
     # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
     # fall back to a stored login, which may be for another cluster.
     try:

@@ -8,7 +8,7 @@ import os
 import tempfile
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.capture.unavailable import CaptureUnavailable
@@ -24,6 +24,10 @@ T = TypeVar("T")
 
 _TAIL_BYTES: Final = 2_000
 """How much of the command's output an error message quotes. This is about one screen."""
+_MAX_LOG_BYTES: Final = 16 * 2**20
+"""The size at which the log is shortened. A service in a retry loop can write that much in a few seconds."""
+_KEPT_LOG_BYTES: Final = 2**20
+_LOG_CHECK_SECONDS: Final = 0.5
 _STOP_GRACE_SECONDS: Final = 1.0
 """The time between SIGTERM and SIGKILL at the end. A service may otherwise wait long for requests that hang."""
 
@@ -33,6 +37,15 @@ def _public_name(command: Sequence[str]) -> str:
     program, *arguments = command
     paths = [argument for argument in arguments if os.path.exists(argument.partition("::")[0])]
     return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
+
+
+def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> None:
+    """Keep only the end of a file in append mode if it is too large. Output that arrives meanwhile may be lost."""
+    size = os.fstat(log.fileno()).st_size
+    if size > max_bytes:
+        tail = os.pread(log.fileno(), kept_bytes, size - kept_bytes)
+        log.truncate(0)
+        log.write(tail)
 
 
 class LoggedCommand:
@@ -57,6 +70,8 @@ class LoggedCommand:
             cleanup.callback(self._remove_log)
             # In append mode, the output continues at the beginning after the file was emptied.
             self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
+            self._limit_log()
+            cleanup.callback(self._stop_limiting_log)
             await self._acquire_resources(cleanup)
             cleanup.push_async_callback(self.stop)
             self._cleanup = cleanup.pop_all()
@@ -70,6 +85,14 @@ class LoggedCommand:
 
     async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
         return await start_process(self.arguments, options)
+
+    def _limit_log(self) -> None:
+        """Shorten the log now and at regular intervals. Unlike a pipe, a file never blocks the command."""
+        self._log_timer = asyncio.get_running_loop().call_later(_LOG_CHECK_SECONDS, self._limit_log)
+        shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
+
+    def _stop_limiting_log(self) -> None:
+        self._log_timer.cancel()
 
     def _remove_log(self) -> None:
         if not self._keeps_log:

@@ -17,6 +17,8 @@ START_TIMEOUT_SECONDS: Final = 60.0
 """The default time for a command to start its service. It suffices for a JVM that also migrates its database."""
 RUNNING_SERVICE_TIMEOUT_SECONDS: Final = 3.0
 """The default time for a service that the user has started. It is short, so that a mistyped URL is reported soon."""
+_START_ERROR_SECONDS: Final = 30.0
+"""How long a starting service may answer with errors by default. It covers the first three attempts of a login."""
 
 
 @dataclass(frozen=True)
@@ -70,6 +72,13 @@ class ScanPlan:
             return self.start_timeout_seconds
         return START_TIMEOUT_SECONDS if self.command else RUNNING_SERVICE_TIMEOUT_SECONDS
 
+    @property
+    def start_error_seconds(self) -> float:
+        """The seconds for which the service may answer with errors such as 404, which a mistyped URL also causes."""
+        if self.start_timeout_seconds is not None:
+            return self.start_timeout_seconds
+        return min(self.start_timeout, _START_ERROR_SECONDS)
+
 
 @dataclass(frozen=True)
 class CaptureSkipped:
@@ -87,13 +96,22 @@ class StillWaitingForService:
 
 
 @dataclass(frozen=True)
+class RequestStillFails:
+    """The service answers only with errors. Either it is still starting, or the requests are wrong."""
+
+    request: str
+    detail: str
+    timeout_seconds: float
+
+
+@dataclass(frozen=True)
 class ApplicationIgnored:
     """The command does not start the project's application, and is scanned as a test command."""
 
     file: Path
 
 
-ScanNotice = CaptureSkipped | StillWaitingForService | ApplicationIgnored
+ScanNotice = CaptureSkipped | StillWaitingForService | RequestStillFails | ApplicationIgnored
 """Something that the user should know about the preparation of a scan."""
 
 

@@ -1,6 +1,6 @@
 """Waiting for a service to start, and sending each request once before the scan.
 
-Services become ready in stages: the port opens, a reverse proxy or the framework answers 502 or 503, and some routes
+Services become ready in stages: the port opens, a reverse proxy or the framework answers 404 or 503, and some routes
 fail until their connection pools are filled. The first requests also open lazy connections, which creates their
 proxies, so that all targets are known before the first fault.
 """
@@ -8,8 +8,9 @@ proxies, so that all targets are known before the first fault.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from typing import Final
 
@@ -26,7 +27,17 @@ from raftchaos.scan.sources import DeclaredRequest
 _CONNECT_INTERVAL_SECONDS: Final = 0.02
 _RETRY_INTERVAL_SECONDS: Final = 0.25
 _LATE_ROUTE_SECONDS: Final = 2.0
-"""How long requests may still fail with a server error once the service responds."""
+"""How long requests may still fail once another one has shown that the service is up."""
+_ERROR_NOTICE_SECONDS: Final = 3.0
+"""How long all requests get errors before a notice appears, which lets the user spot a mistyped URL."""
+_CREDENTIAL_REJECTIONS: Final = (
+    HTTPStatus.BAD_REQUEST,
+    HTTPStatus.UNAUTHORIZED,
+    HTTPStatus.FORBIDDEN,
+    HTTPStatus.UNPROCESSABLE_ENTITY,
+    HTTPStatus.TOO_MANY_REQUESTS,
+)
+"""The statuses after which credentials are not sent again, because that could lock the account."""
 _RUNNING_CHECK_SECONDS: Final = 2.0
 _GATEWAY_STATUSES: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
 _CHUNK_BYTES: Final = 64 * 1024
@@ -78,43 +89,71 @@ async def _accepts_connection(origin: URL) -> bool:
     return True
 
 
-async def warm_up(requests: Sequence[HttpScanRequest], timeout: float, deadline: float) -> dict[str, Outcome]:
+async def warm_up(
+    requests: Sequence[HttpScanRequest],
+    timeout: float,
+    deadline: float,
+    error_seconds: float = math.inf,
+    on_lasting_error: Callable[[str, Outcome], None] = lambda name, outcome: None,
+) -> dict[str, Outcome]:
     """Send the requests one at a time, repeat those that fail as during a start, and return the outcomes by name.
 
     Args:
         timeout: The seconds for which each request may wait.
         deadline: The monotonic time after which no request is repeated.
+        error_seconds: How long requests are repeated after the first error that a mistyped URL would also cause.
+        on_lasting_error: Called once, with a request's name and its outcome, if such errors last for a few seconds.
     """
     outcomes: dict[str, Outcome] = {}
     pending = list(requests)
+    first_error_at = math.inf
+    has_notified = False
     while True:
         for request in pending:
             if request.name not in outcomes or request.session.failure is not None:
                 await request.prepare()
             outcome = await request.warm_up(timeout)
             outcomes[request.name] = outcome
-            if not _is_unanswered(outcome):
+            if _is_unanswered(outcome):
+                continue
+            if not _may_be_starting(request, outcome):
                 deadline = min(deadline, time.monotonic() + _LATE_ROUTE_SECONDS)
+                continue
+            first_error_at = min(first_error_at, time.monotonic())
+            if not has_notified and time.monotonic() >= first_error_at + _ERROR_NOTICE_SECONDS:
+                has_notified = True
+                on_lasting_error(request.name, outcome)
         pending = [request for request in pending if _may_be_starting(request, outcomes[request.name])]
-        if not pending or time.monotonic() >= deadline:
+        is_silent = any(_is_unanswered(outcomes[request.name]) for request in pending)
+        give_up_at = deadline if is_silent else min(deadline, first_error_at + error_seconds)
+        if not pending or time.monotonic() >= give_up_at:
             return outcomes
         await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
 
 
 def _may_be_starting(request: HttpScanRequest, outcome: Outcome) -> bool:
+    """Return whether a request is worth repeating. A front proxy may give any error until its backend is up."""
     if outcome.is_good or request.is_misconfigured:
         return False
-    is_server_error = (outcome.status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR
-    return is_server_error or _is_unanswered(outcome)
+    plan = request.session.http.plan
+    may_have_credentials = (
+        request.writes or plan.login or plan.headers or any(step.headers for step in request.declared.steps)
+    )
+    return not (may_have_credentials and outcome.status in _CREDENTIAL_REJECTIONS)
 
 
-async def fetch_document(url: str, headers: Mapping[str, str], max_bytes: int, deadline: float) -> bytes:
+async def fetch_document(
+    url: str, headers: Mapping[str, str], max_bytes: int, deadline: float, error_seconds: float
+) -> bytes:
     """Download a document from a service that may still be starting. Reading stops soon after `max_bytes`.
+
+    `error_seconds` has the same meaning as for `warm_up`.
 
     Raises:
         UsageError: The service refuses the request, or does not serve the document by the deadline (monotonic).
     """
     problem = "there was no response"
+    give_up_at = math.inf
     try:
         async with asyncio.timeout(deadline - time.monotonic()), http_session() as session:
             while True:
@@ -124,7 +163,9 @@ async def fetch_document(url: str, headers: Mapping[str, str], max_bytes: int, d
                         if response.status == HTTPStatus.OK:
                             return await _read_body(response, max_bytes)
                         problem = f"got status {response.status}"
-                        if response.status not in _GATEWAY_STATUSES:
+                    if response.status not in _GATEWAY_STATUSES:
+                        give_up_at = min(give_up_at, time.monotonic() + error_seconds)
+                        if time.monotonic() >= give_up_at or (headers and response.status in _CREDENTIAL_REJECTIONS):
                             break
                 except aiohttp.ClientError as error:
                     problem = describe_request_error(error)

@@ -17,7 +17,7 @@ from raftchaos.errors import UsageError
 from raftchaos.model.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
 from raftchaos.model.probes.base import SecretReference, is_url
 from raftchaos.model.probes.http import HttpExpected
-from raftchaos.model.spec.application import ApplicationSpec
+from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
 
 SAFE_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 """The methods that only read (RFC 9110, section 9.2.1)."""
@@ -38,6 +38,8 @@ class DeclaredRequest(NamedTuple):
     steps: tuple[SequenceRequest, ...]
     expect: HttpExpected | None = None
     """What the user expects of the last response. Other aspects are compared with the baseline."""
+    name_in_application: str = ""
+    """The name under which an Application document declares the request, if one does."""
 
     @property
     def writes(self) -> bool:
@@ -106,8 +108,19 @@ def application_requests(application: ApplicationSpec) -> list[DeclaredRequest]:
             }
             headers = _headers_without(request.headers or {}, pending_names)
             steps.append(_without_latency_limit(with_default_headers(step, headers)))
-        requests.append(DeclaredRequest(request.name, plan.origin, tuple(steps), request.expect))
+        requests.append(
+            DeclaredRequest(_display_name(request), plan.origin, tuple(steps), request.expect, request.name)
+        )
     return requests
+
+
+def _display_name(request: ApplicationRequest) -> str:
+    """Return a request's method and path if its name only repeats them, as a generated name does, or else its name."""
+    if request.path is None:
+        return request.name
+    method_and_path = f"{request.method.upper()} {request.path.partition('?')[0]}"
+    is_derived = all(word in method_and_path.lower() for word in re.findall("[a-z]+", request.name.lower()))
+    return method_and_path if is_derived else request.name
 
 
 def _headers_without(headers: Headers, pending_names: set[str]) -> Headers:
@@ -122,6 +135,19 @@ def _headers_without(headers: Headers, pending_names: set[str]) -> Headers:
 def _without_latency_limit(step: SequenceRequest) -> SequenceRequest:
     """Remove `belowMs`. A scan delays calls on purpose, and judges the duration of a request itself."""
     return step if step.expect is None else replace(step, expect=replace(step.expect, below_ms=None))
+
+
+def without_duplicates(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:
+    """Leave out each request that sends the same as an earlier one, and expects nothing else."""
+    distinct: list[DeclaredRequest] = []
+    for request in requests:
+        if not any(
+            (request.origin, request.steps) == (earlier.origin, earlier.steps)
+            and request.expect in (None, earlier.expect)
+            for earlier in distinct
+        ):
+            distinct.append(request)
+    return distinct
 
 
 def with_unique_names(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 from yarl import URL
 
 from raftchaos.address import is_loopback, parse_service
 from raftchaos.core.ports.scan import ScanSession
-from raftchaos.errors import NotFound
+from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.probes.base import is_loopback_host
 from raftchaos.model.scan.results import UntouchedDestination
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.schema.errors import spelling_hint
 from raftchaos.scan.command import ScannedCommand
+from raftchaos.scan.tracer import now
+
+_CLOCK_TOLERANCE_SECONDS: Final = 1.0
+"""Processes on one machine read exactly the same boot clock, whereas two machines rarely boot in the same second."""
 
 
 class Target(NamedTuple):
@@ -88,10 +92,26 @@ class Targets:
         return () if self._command is None else self._command.capture.untouched
 
 
+def check_clock(call_started_at: float, scan_started_at: float) -> None:
+    """Raise `UsageError` unless the peer has stamped a call with this machine's boot clock.
+
+    Calls are attributed to requests by their time. The peer's address would not tell: a container shares the clock,
+    and a port on loopback may lead to a virtual machine that does not.
+    """
+    if not scan_started_at - _CLOCK_TOLERANCE_SECONDS <= call_started_at <= now() + _CLOCK_TOLERANCE_SECONDS:
+        raise UsageError(
+            "the peer runs on another machine, so the scan cannot tell which request has made which call",
+            hint="run the scan on the machine of the peer, or in its container",
+        )
+
+
 class TargetSession:
     """A `ScanSession` that shows only the calls to the targets, and refers to each target by its name."""
 
-    def __init__(self, session: ScanSession, targets: Targets) -> None:
+    def __init__(self, session: ScanSession, targets: Targets, started_at: float) -> None:
+        """Wrap a session that was started after `started_at`, a time on the boot clock."""
+        self._started_at = started_at
+        self._has_checked_clock = False
         self._session = session
         self._targets = targets
 
@@ -99,6 +119,9 @@ class TargetSession:
         """Make exactly these faults active, and return the trace since the previous exchange."""
         proxies_by_name = {target.name: target.proxy for target in self._targets.current()}
         trace = await self._session.exchange([replace(fault, proxy=proxies_by_name[fault.proxy]) for fault in faults])
+        if trace.calls and not self._has_checked_clock:
+            self._has_checked_clock = True
+            check_clock(max(call.started_at for call in trace.calls), self._started_at)
         names = {target.proxy: target.name for target in self._targets.current()}
         return replace(
             trace,

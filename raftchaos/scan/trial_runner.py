@@ -131,7 +131,8 @@ class TrialRunner:
 
     def _took_effect(self, trial: Trial, faults: Sequence[TrialFault], sent_at: float) -> bool:
         if trial.stage is Stage.OUTAGE:
-            return True  # A client whose idle connection has been reset notices the outage without any call.
+            # A client whose idle connection has been reset notices the outage without any call.
+            return all(map(self._tracer.has_had_effect, faults))
         if not trial.call:
             return all(map(self._tracer.has_affected_traffic, faults))
         affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]

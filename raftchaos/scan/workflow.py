@@ -37,6 +37,7 @@ from raftchaos.scan.command import CommandRequest, LoggedCommand, ScannedCommand
 from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.plan import (
     ApplicationIgnored,
+    RequestStillFails,
     ScanNotice,
     ScanNotStarted,
     ScanPlan,
@@ -45,8 +46,9 @@ from raftchaos.scan.plan import (
 )
 from raftchaos.scan.ports import ScanRequest, ServiceProcess
 from raftchaos.scan.runner import Scanner
-from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names
+from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names, without_duplicates
 from raftchaos.scan.targets import Targets, TargetSession, select_proxies
+from raftchaos.scan.tracer import now
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -98,8 +100,10 @@ class Scan:
         self.log_file: Path | None = None
         """The file with the output of the service. It is kept only if there are findings."""
         self._plan = plan
+        self._created_at = now()
         self._application = None if plan.application is None else plan.application.spec
-        self._declared = [*(application_requests(self._application) if self._application else ()), *plan.requests]
+        own_requests = application_requests(self._application) if self._application else []
+        self._declared = without_duplicates([*own_requests, *plan.requests])
         self._not_reached: list[NotReached] = []
         self._failing_requests: list[ScannedRequest] = []
         self._targets = Targets((), (), None)
@@ -181,7 +185,7 @@ class Scan:
         self, session: ScanSession, subject: _Subject, on_event: Callable[[ScanEvent], None]
     ) -> ScanResult:
         """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
-        target_session = TargetSession(session, self._targets)
+        target_session = TargetSession(session, self._targets, self._created_at)
         settings = dataclasses.replace(self._plan.settings, startup_seconds=self._plan.start_timeout)
         scanner = Scanner(target_session, subject.requests, subject.service, settings, on_event)
         trials = asyncio.create_task(scanner.run())
@@ -200,7 +204,7 @@ class Scan:
             not_reached=(*result.not_reached, *self._not_reached),
             untouched=self.untouched(),
         )
-        if self.result.is_complete and self._has_skipped_named_request(self.result):
+        if self.result.stopped_by is None and self._has_skipped_named_request(self.result):
             self.result = replace(self.result, stopped_by=NotReachedReason.REQUEST_FAILS)
         fingerprints = (finding.fingerprint for finding in result.findings)
         storage_error = None
@@ -209,7 +213,7 @@ class Scan:
         except RaftchaosError as error:
             storage_error = error
         self.end_error = session.end_error or storage_error
-        if session.end_error is not None and result.is_complete:
+        if session.end_error is not None and result.stopped_by is None:
             # The task ended during the last trial, whose faults may therefore have been missing.
             self.result = replace(self.result, stopped_by=NotReachedReason.CANCELED)
         return self.result
@@ -265,7 +269,7 @@ class Scan:
                 f"without any fault, the test command {ending}; {command.describe_output()}",
                 hint="a test command must pass; if the command starts a service, name its requests with --url",
             )
-        self.sources = {request.name: CommandSource(command.arguments, Path.cwd())}
+        self.sources = {request.name: CommandSource()}
         return _Subject([request])
 
     async def _prepare_requests(self, command: ScannedCommand | None) -> list[HttpScanRequest]:
@@ -274,18 +278,26 @@ class Scan:
         deadline = time.monotonic() + plan.start_timeout
         notice = StillWaitingForService(tuple(self._origins), plan.start_timeout)
         notice_timer = asyncio.get_running_loop().call_later(_WAITING_NOTICE_SECONDS, self._on_notice, notice)
+
+        def report_error(name: str, outcome: Outcome) -> None:
+            notice_timer.cancel()
+            self._on_notice(RequestStillFails(name, outcome.detail, plan.start_error_seconds))
+
         try:
             if (silent_origin := await readiness.wait_until_listening(self._origins, deadline)) is not None:
                 raise self._no_response_error(f"{silent_origin} accepted no connection", command)
             declared = with_unique_names([*self._declared, *await self._openapi_requests(deadline)])
             requests = create_http_requests(declared, self._application, plan.secret_dir)
             sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
-            outcomes = await readiness.warm_up(sent_requests, plan.settings.timeout_seconds, deadline)
+            outcomes = await readiness.warm_up(
+                sent_requests, plan.settings.timeout_seconds, deadline, plan.start_error_seconds, report_error
+            )
         finally:
             notice_timer.cancel()
         self.sources = self._sources_of(declared)
         failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
-        if len(failures) == len(requests):
+        # A dry run does not send the requests that write, so they cannot make up for those that fail.
+        if not requests or (failures and len(failures) == len(sent_requests)):
             raise self._no_working_request_error(failures, command)
         for request in requests:
             if request.name in failures:
@@ -303,7 +315,7 @@ class Scan:
             headers = plan.openapi_headers if is_from_service else {}
             download_deadline = max(deadline, time.monotonic() + plan.settings.timeout_seconds)
             content = await readiness.fetch_document(
-                plan.openapi, headers, openapi.MAX_DOCUMENT_BYTES, download_deadline
+                plan.openapi, headers, openapi.MAX_DOCUMENT_BYTES, download_deadline, plan.start_error_seconds
             )
             document = openapi.parse_document(content, "the downloaded file")
         if document is None:
@@ -319,8 +331,8 @@ class Scan:
         application = self._plan.application
         sources: dict[str, RequestSource] = {}
         for request in requests:
-            if application is not None and any(request.name == own.name for own in application.spec.requests):
-                sources[request.name] = ApplicationSource(application.file, request.name)
+            if application is not None and request.name_in_application:
+                sources[request.name] = ApplicationSource(application.file, request.name_in_application)
             else:
                 (step,) = request.steps
                 url = request.origin + step.path
@@ -350,7 +362,8 @@ class Scan:
         return ScanNotStarted(
             StartProblem.NO_WORKING_REQUEST,
             f"no request works, even without faults:{lines}{output}",
-            hint="correct the requests; if they need a login, add --header, or describe it with `raftchaos init`",
+            hint="correct the requests; if they need a login, add --header, or describe it with `raftchaos init`; "
+            "if the service was still starting, allow more time with --start-timeout",
         )
 
     def _no_dependency_error(self, command: ScannedCommand | None) -> ScanNotStarted:

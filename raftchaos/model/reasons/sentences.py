@@ -753,7 +753,7 @@ def _scan(reason: scan.ScanReason, plain: bool) -> str:
             untested = f"; the scan did not reach {_count(not_reached, 'part')}" if not_reached else ""
             return f"the service passed {_count(passed_checks, 'check')}{accepted}{untested}"
         case scan.ScanIncomplete():
-            return "the scan stopped before it had tried all faults"
+            return "the scan could not try all faults"
         case scan.ScanTestedNothing():
             return "the scan could not complete any check"
         case scan.ScanInterrupted(run_reason):

@@ -11,6 +11,7 @@ from enum import StrEnum
 from raftchaos.model.scan.calls import CallKind
 from raftchaos.model.scan.outcomes import Outcome
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.model.scan.untouched import CAPTURE_FAILURES
 from raftchaos.records.record import Count, Finite, Integer, Record, Text, Texts
 
 
@@ -297,8 +298,16 @@ class ScanResult(Record, frozen=True):
     trials: Count = 0
     duration_seconds: Finite = 0.0
     stopped_by: NotReachedReason | None = None
-    """Why the scan ended early or had to leave out a request that the user named, or None if it is complete."""
+    """Why the scan ended early or had to leave out a request that the user named, or None."""
+
+    @property
+    def missed_dependencies(self) -> tuple[str, ...]:
+        """The names or addresses of the dependencies that were due for faults, but got no proxy or refused a fault."""
+        without_proxy = [entry.address for entry in self.untouched if entry.reason in CAPTURE_FAILURES]
+        refused = [entry.dependency for entry in self.not_reached if entry.reason is NotReachedReason.FAULT_REFUSED]
+        return tuple(dict.fromkeys([*without_proxy, *refused]))
 
     @property
     def is_complete(self) -> bool:
-        return self.stopped_by is None
+        """Whether the scan has tried all that its requests allow. Only such a scan can pass."""
+        return self.stopped_by is None and not self.missed_dependencies

@@ -25,6 +25,9 @@ class UntouchedReason(StrEnum):
 OVERRIDABLE_REASONS: Final = frozenset({UntouchedReason.REMOTE, UntouchedReason.TUNNEL, UntouchedReason.UNKNOWN_OWNER})
 """The reasons that no longer apply if the user names the destination."""
 
+CAPTURE_FAILURES: Final = frozenset({UntouchedReason.NO_PROXY, UntouchedReason.NOT_REDIRECTABLE})
+"""The reasons that are failures rather than decisions: the destination may be a dependency that was due for faults."""
+
 _DESCRIPTIONS: Final = {
     UntouchedReason.REMOTE: "it is on another machine",
     UntouchedReason.TUNNEL: "it is a tunnel, which may lead to another machine",

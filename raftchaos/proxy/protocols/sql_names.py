@@ -1,7 +1,8 @@
 """Short names for SQL statements, made of the verb and the table, such as `update orders`.
 
 Everything from the first literal onward is ignored. A name therefore never contains a value, regardless of the server's
-quoting rules.
+quoting rules. Only in a `WITH` statement, whose verb comes late, are literals skipped, as far as all rules agree on
+where they end.
 """
 
 from __future__ import annotations
@@ -33,6 +34,32 @@ _IGNORED_TEXT: Final = {
     True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
 }
 """Patterns for comments and for everything from the first literal onward. The key is True for MySQL's syntax."""
+_WITH_STATEMENT: Final = re.compile(rb"(?:\s++|/\*.*?\*/|--[^\n]*+)*+with\b", re.DOTALL | re.IGNORECASE)
+_LITERAL_OR_COMMENT: Final = {
+    False: re.compile(
+        rb"""
+        (?P<identifier>"[^"'$/-]*+")
+        | /\*(?:(?!/\*).)*?\*/ | --[^\n]*+
+        | '(?:[^'\\]|\\[^'])*+'
+        | (?<![\w\x80-\xff])(?P<tag>\$(?!\d)\w*+\$).*?(?P=tag)
+        | (?:['"]|/\*|\$(?!\d)).*
+        """,
+        re.DOTALL | re.VERBOSE,
+    ),
+    True: re.compile(
+        rb"""
+        (?P<identifier>`[^`'"\#/-]*+`)
+        | /\*(?!M?!).*?\*/ | (?:--\s|\#)(?<!\n)[^\n]*+
+        | '(?:[^'\\]|\\[^'])*+' | "(?:[^"\\]|\\[^"])*+"
+        | (?:['"`]|/\*).*
+        """,
+        re.DOTALL | re.VERBOSE,
+    ),
+}
+"""Patterns for quoted names, comments and literals. The key is True for MySQL's syntax.
+
+The last alternative takes the whole rest after anything whose end is uncertain, such as a quote after a backslash.
+"""
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
 _LONG_NUMBER: Final = re.compile(rb"\d{3,}")
@@ -50,7 +77,11 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
     # cache entry. If that text does not name a table, parse the whole statement.
     name = _parse_name(statement.partition(b"=")[0], mysql)
     has_table = " " in name
-    return name if has_table else _parse_name(statement, mysql)
+    if has_table:
+        return name
+    if _WITH_STATEMENT.match(statement):
+        statement = _LITERAL_OR_COMMENT[mysql].sub(lambda match: match["identifier"] or b" ", statement)
+    return _parse_name(statement, mysql)
 
 
 @lru_cache(maxsize=512)

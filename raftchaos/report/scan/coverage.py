@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.model.api.scan_report import DependencyMatrix, MatrixCell, MatrixRow
 from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.scan.results import (
-    CheckName,
     DependencyNeed,
     Need,
     NotReached,
@@ -35,7 +34,7 @@ _NOT_REACHED_REASONS: Final = {
     NotReachedReason.NO_CALLS: "no request called it. Add a request that does",
     NotReachedReason.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
     NotReachedReason.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
-    NotReachedReason.UNREADABLE_PROTOCOL: "raftchaos cannot tell reads from writes on this connection",
+    NotReachedReason.UNREADABLE_PROTOCOL: "raftchaos cannot tell which of the calls write",
     NotReachedReason.NO_INDEPENDENT_REQUEST: "add a request that does not use it, such as a health check",
     NotReachedReason.NOT_CONCURRENT: "this needs concurrent HTTP requests. Name some with `--url`",
     NotReachedReason.TOO_MANY_CALLS: "there are more calls than a scan tries",
@@ -88,33 +87,50 @@ def explain_not_reached(part: NotReached, result: ScanResult) -> str:
     return _NOT_REACHED_REASONS[part.reason]
 
 
+class _Scope(NamedTuple):
+    """Parts of a scan: every combination of these checks, requests and dependencies. An empty name means "all"."""
+
+    checks: tuple[str, ...]
+    requests: tuple[str, ...]
+    dependencies: tuple[str, ...]
+    calls: tuple[str, ...]
+
+
 def describe_not_reached(result: ScanResult) -> tuple[str, ...]:
-    """Return a sentence for each reason why parts of a scan have no result."""
-    parts_by_explanation: dict[str, list[NotReached]] = {}
+    """Return sentences about the parts of a scan that have no result. Similar parts share a sentence."""
+    scopes_by_explanation: dict[str, list[_Scope]] = {}
     for part in result.not_reached:
-        parts_by_explanation.setdefault(explain_not_reached(part, result), []).append(part)
-    return tuple(
-        f"{without_backticks(_scope(parts))}: {explanation}." for explanation, parts in parts_by_explanation.items()
-    )
+        check = check_label(part.check) if part.check else ""
+        request = request_label(part.request) if part.request else ""
+        scope = _Scope((check,), (request,), (part.dependency,), tuple(part.calls))
+        scopes_by_explanation.setdefault(explain_not_reached(part, result), []).append(scope)
+    sentences = []
+    for explanation, scopes in scopes_by_explanation.items():
+        merged = _merge(_merge(_merge(scopes, "checks"), "requests"), "dependencies")
+        sentences += [f"{without_backticks(_describe_scope(scope))}: {explanation}." for scope in merged]
+    return tuple(sentences)
 
 
-def _scope(parts: Sequence[NotReached]) -> str:
-    """Return the checks, requests and dependencies of some parts, such as "Timeout for GET /cart at redis"."""
-    checks: list[CheckName] = list(dict.fromkeys(part.check for part in parts if part.check))
-    requests = _distinct_names(request_label(part.request) for part in parts if part.request)
-    dependencies = _distinct_names(part.dependency for part in parts)
-    calls = _distinct_names(call for part in parts for call in part.calls)
-    scope = " at ".join(names for names in (requests, dependencies) if names)
-    if scope and calls:
-        scope += f" ({calls})"
-    if not all(part.check for part in parts):
-        return scope or "The remaining checks"
-    check_names = as_sentence(format_names([check_label(check) for check in checks])).removesuffix(".")
-    return f"{check_names} for {scope}" if scope else check_names
+def _merge(scopes: Iterable[_Scope], field: str) -> list[_Scope]:
+    """Merge the scopes that differ only in one field. Merging any others would claim combinations that are untrue."""
+    names_by_rest: dict[_Scope, list[str]] = {}
+    for scope in scopes:
+        names_by_rest.setdefault(scope._replace(**{field: ()}), []).extend(getattr(scope, field))
+    return [
+        rest._replace(**{field: () if "" in names else tuple(dict.fromkeys(names))})
+        for rest, names in names_by_rest.items()
+    ]
 
 
-def _distinct_names(names: Iterable[str]) -> str:
-    return format_names([name for name in dict.fromkeys(names) if name])
+def _describe_scope(scope: _Scope) -> str:
+    """Return a phrase such as "Timeout for GET /cart at redis"."""
+    subject = " at ".join(format_names(names) for names in (scope.requests, scope.dependencies) if names)
+    if subject and scope.calls:
+        subject += f" ({format_names(scope.calls)})"
+    if not scope.checks:
+        return subject or "The remaining checks"
+    check_names = as_sentence(format_names(scope.checks)).removesuffix(".")
+    return f"{check_names} for {subject}" if subject else check_names
 
 
 def describe_destinations(destinations: Sequence[UntouchedDestination]) -> tuple[str, ...]:

@@ -74,11 +74,8 @@ class ApplicationSource(NamedTuple):
     request: str
 
 
-class CommandSource(NamedTuple):
+class CommandSource:
     """A test command. A peer cannot run it, so its experiment only injects the faults."""
-
-    command: tuple[str, ...]
-    directory: Path
 
 
 RequestSource = UrlSource | ApplicationSource | CommandSource
@@ -229,6 +226,7 @@ def _request_fields(source: RequestSource) -> Json:
     """Return the fields with which a probe or a load sends a request."""
     if isinstance(source, ApplicationSource):
         return {"request": source.request}
+    assert isinstance(source, UrlSource), "the experiment for a test command sends no request"
     defaults = UrlSource._field_defaults
     return {name: value for name, value in source._asdict().items() if value != defaults.get(name)}
 

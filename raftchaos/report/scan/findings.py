@@ -24,6 +24,15 @@ _TITLES: Final = {
     CheckName.ISOLATION: "No isolation from {}",
     CheckName.LATENCY_AMPLIFICATION: "Amplified latency of {}",
 }
+_CAUSES: Final = {
+    "never_reconnected": "no new connection",
+    "never_recovered": "requests keep failing",
+    "half_open": "silent connections stay in use",
+    "later_requests_failed": "later requests fail",
+    "rapid_retries": "no pauses",
+    "retry_after_ignored": "Retry-After is ignored",
+}
+"""The wording of the causes with which fingerprints end. Any other cause is the name of a request or a call."""
 _PAST_FAULTS: Final = {
     "reset_peer": "a connection to {} was reset",
     "lose_reply": "a reply from {} was lost",
@@ -42,10 +51,14 @@ def check_label(check: CheckName) -> str:
 
 
 def finding_title(finding: Finding) -> str:
-    """Return a few words that name a finding's check and its dependency."""
+    """Return a few words that name a finding's check, its dependency and its cause, which no other finding shares."""
     if isinstance(finding.evidence, results.ServiceExited):
         return f"The service exits after a fault at {finding.dependency}"
-    return _TITLES[finding.check].format(finding.dependency)
+    if isinstance(finding.evidence, results.MisleadingStatus):
+        return f"Wrong status {finding.evidence.status} when {finding.dependency} fails"
+    title = _TITLES[finding.check].format(finding.dependency)
+    cause = finding.fingerprint.partition(f"{finding.check}:{finding.dependency}:")[2]
+    return f"{title}: {without_backticks(_CAUSES.get(cause, cause))}" if cause else title
 
 
 def request_label(name: str) -> str:

@@ -14,7 +14,7 @@ from raftchaos.model.scan.results import Dependency, NotReachedReason, ScanResul
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.report.scan.coverage import dependency_matrix, describe_destinations, describe_not_reached
 from raftchaos.report.scan.findings import describe_finding
-from raftchaos.report.text import as_sentence, count_of, format_duration
+from raftchaos.report.text import as_sentence, count_of, format_duration, format_names
 
 _EARLY_ENDINGS: Final = {
     NotReachedReason.OUT_OF_TIME: "ran out of time",
@@ -91,6 +91,8 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         sentences.append("Nothing could be checked.")
     if result.stopped_by is not None:
         sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
+    elif result.missed_dependencies:
+        sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
     elif result.not_reached and (findings or result.passed):
         sentences.append("Some were not reached.")
     return " ".join(sentences)

@@ -98,7 +98,7 @@ def test_real_clients_of_an_unprivileged_user_are_captured(
             java -XX:TieredStopAtLevel=1 Client.java {java_upstream.port}
         """
         # The web servers belong to root, who may also run tunnels.
-        hosts = [f"--host=localhost:{port}" for port in web_ports]
+        hosts = [f"--allow-host=localhost:{port}" for port in web_ports]
         output, proxies = run_exec(home, (), [*hosts, "--", "sh", "-ec", script])
     assert output.split() == ["PONG", "PONG", "42", "200", "200"]
     assert list(proxies.values()) == ["redis", "redis-2", "postgresql", *(f"localhost:{port}" for port in web_ports)]
@@ -118,6 +118,6 @@ def test_only_named_hosts_and_published_ports_are_captured(home: Path, require: 
         hosts.run("nft", "-f", "-", text=FIREWALL)
         prefix = ("ip", "netns", "exec", hosts.here)
         text = "".join(f"{json.dumps(call)}\n" for call, _ in calls)
-        output, proxies = run_exec(home, prefix, ["--host", named_host, "--", *PROGRAM], text)
+        output, proxies = run_exec(home, prefix, ["--allow-host", named_host, "--", *PROGRAM], text)
     assert list(map(json.loads, output.split())) == [result for _, result in calls]
     assert list(proxies.values()) == [f"{named_host}:{TALKING_PORT}", "redis"]

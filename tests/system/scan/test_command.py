@@ -165,6 +165,13 @@ def test_a_named_request_that_fails_without_faults_keeps_the_scan_from_passing(p
     assert report["result"]["stoppedBy"] == "request_fails"
 
 
+def test_a_dry_run_in_which_no_request_works_has_no_verdict(project: Project, peer: str) -> None:
+    urls = ["--url", f"127.0.0.1:{project.port}/account", "--url", "POST /account"]
+    refusing_service = project.service_command(free_port())
+    error = project.scan(peer, "--dry-run", "--start-timeout", "3s", *urls, "--", *refusing_service, code=4)
+    assert error["details"]["problem"] in (StartProblem.NO_WORKING_REQUEST, StartProblem.NO_RESPONSE)
+
+
 def test_a_dry_run_lists_the_operations_of_the_service_and_the_targets(project: Project, peer: str) -> None:
     url = f"{project.origin}/openapi.json"
     plan = project.scan(peer, "--dry-run", "--openapi", url, "--", *project.service, code=0)
@@ -238,7 +245,8 @@ def test_init_scans_a_command_and_saves_experiments_that_its_next_steps_run(proj
     assert probe(project.port)[2] == "ConnectionRefusedError"
 
     start_service, run_experiments, scan_again = output["commands"]
-    assert json.loads(project.type(scan_again.replace(" -- ", " --dry-run -o json -- ")))["requests"] == ["account"]
+    plan = json.loads(project.type(scan_again.replace(" -- ", " --dry-run -o json -- ")))
+    assert plan["requests"] == ["GET /account"]
     project.start(start_service)
     wait_until(lambda: probe(project.port, "/account")[2] == 200, 30, "the service works")
     project.type(f"{run_experiments} --dry-run")

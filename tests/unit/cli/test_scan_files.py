@@ -57,7 +57,7 @@ def test_the_experiment_of_every_finding_is_valid(tmp_path: Path, kind: str) -> 
     source: RequestSource = {
         "url": UrlSource("http://127.0.0.1:8000/cart", "POST", body="a literal {{ in a body"),
         "application": ApplicationSource(tmp_path / "application.yaml", "cart"),
-        "command": CommandSource(("pytest",), tmp_path),
+        "command": CommandSource(),
     }[kind]
     files = write_experiments(tmp_path / "experiments", RESULT, dict.fromkeys((CART, ORDER, HEALTH), source))
     assert len(read_documents(files)) == len(FINDINGS)

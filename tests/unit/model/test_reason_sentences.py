@@ -424,7 +424,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (scan.ScanFoundWeaknesses(2, 1), "the scan has 2 new findings, and 1 accepted one"),
     (scan.ScanPassed(9, 1, 2), "the service passed 9 checks, with 1 accepted finding; the scan did not reach 2 parts"),
-    (scan.ScanIncomplete(), "the scan stopped before it had tried all faults"),
+    (scan.ScanIncomplete(), "the scan could not try all faults"),
     (scan.ScanTestedNothing(), "the scan could not complete any check"),
     (scan.ScanInterrupted("peerRestarted"), "the scan was interrupted: peerRestarted"),
     (scan.ScanClientLost(), "the program that was running the scan stopped responding"),

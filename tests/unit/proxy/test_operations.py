@@ -45,6 +45,8 @@ def feed_in_chunks(driver: EngineDriver, direction: int, data: bytes, rng: rando
         ('select "a", extract(year from at), a = 1 FROM "shop"."Orders" o join b', "select shop.orders"),
         ("/* it's 7 */ -- from here\n insert into orders(id) values ($1)", "insert orders"),
         ("with new as (select * from a) delete from only events_20260101", "delete events_N"),
+        ("WITH a AS (SELECT 'it''s )', $x$'$x$ FROM \"b\" WHERE c = 'd') UPDATE orders SET e = 1", "update orders"),
+        ("with a as (select '\\') delete from secret') select 1", "other"),
         ("select * from (select 1 from a) b", "select"),
         ("select 1; select 2 from a", "select"),
         ("SET password = 'x'", "set"),
@@ -67,6 +69,7 @@ def test_no_value_gets_into_a_name(dialect: str) -> None:
         name = statement_name(statement.encode(), mysql=dialect == "mysql")
         assert "secret" not in name, statement
         assert "4711" not in name, statement
+        assert "secret" not in statement_name(f"with {statement}".encode(), mysql=dialect == "mysql"), statement
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -154,3 +154,44 @@ def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -
     first, second = build_scan_report(replace(RESULT, untouched=(*own_ports, remote))).untouched
     assert first.startswith(remote.address)
     assert second.startswith(own_ports[0].address)
+
+
+@pytest.mark.parametrize(
+    ("untouched", "not_reached", "verdict"),
+    [
+        ("remote", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.PASSED),
+        ("noProxy", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.INCONCLUSIVE),
+        ("notRedirectable", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.INCONCLUSIVE),
+        ("remote", NotReachedReason.FAULT_REFUSED, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_a_dependency_that_missed_its_faults_prevents_a_pass(
+    untouched: str, not_reached: NotReachedReason, verdict: Verdict
+) -> None:
+    result = ScanResult(
+        passed=RESULT.passed,
+        untouched=(results.UntouchedDestination("db:5432", untouched),),
+        not_reached=(NotReached(not_reached, CheckName.ISOLATION, "GET /cart", "redis"),),
+    )
+    assert build_scan_report(result).verdict is verdict
+
+
+def test_parts_that_were_not_reached_are_merged_only_into_true_combinations() -> None:
+    parts = [
+        (CheckName.TIMEOUT, "POST /a", "db"),
+        (CheckName.ISOLATION, "GET /b", "redis"),
+        (CheckName.ISOLATION, "GET /c", "redis"),
+    ]
+    result = ScanResult(not_reached=tuple(NotReached(NotReachedReason.SIMILAR_FINDING, *part) for part in parts))
+    scopes = [sentence.partition(":")[0] for sentence in build_scan_report(result).not_reached]
+    assert scopes == ["Timeout for POST /a at db", "Isolation for GET /b, GET /c at redis"]
+
+
+def test_findings_with_different_causes_have_different_titles() -> None:
+    statuses = [
+        replace(TIMEOUT, check=CheckName.WRONG_STATUS, evidence=results.MisleadingStatus(status, 200))
+        for status in (302, 403)
+    ]
+    writes = [replace(DUPLICATE_WRITE, fingerprint=f"duplicate_write:payments:POST /{path}") for path in "ab"]
+    report = build_scan_report(replace(RESULT, findings=(*statuses, *writes)))
+    assert len({reported.title for reported in report.findings}) == 4

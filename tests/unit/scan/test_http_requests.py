@@ -18,7 +18,7 @@ from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.spec.documents import Application
 from raftchaos.scan import readiness
 from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
-from raftchaos.scan.sources import application_requests, parse_url_options
+from raftchaos.scan.sources import application_requests, parse_url_options, with_unique_names, without_duplicates
 from tests.support.services.login_application import TOKEN_LOGIN, LoginApplication, login_application
 
 TIMEOUT = 30.0
@@ -114,3 +114,39 @@ async def test_the_baseline_is_taken_once_the_service_has_started() -> None:
         kinds = [(await request.send(TIMEOUT)).kind for _ in range(3)]
     assert kinds == [OutcomeKind.GOOD, OutcomeKind.GOOD, OutcomeKind.BAD_CONTENT]
     assert (await request.send(TIMEOUT)).kind is OutcomeKind.NO_CONNECTION
+
+
+@pytest.mark.parametrize(
+    ("statuses", "headers", "error_seconds", "final_status"),
+    [
+        ([404, 403, 200], {}, math.inf, 200),
+        ([404, 200], {}, 0.0, 404),
+        ([502, 200], {}, 0.0, 200),
+        ([401, 200], {"Authorization": "Basic YTpi"}, math.inf, 401),
+    ],
+)
+async def test_errors_of_a_starting_service_are_retried_for_a_while(
+    statuses: list[int], headers: dict[str, str], error_seconds: float, final_status: int
+) -> None:
+    remaining_statuses = iter(statuses)
+
+    async def respond(_: web.Request) -> web.Response:
+        return web.Response(status=next(remaining_statuses))
+
+    routes = web.Application()
+    routes.router.add_get("/", respond)
+    async with TestServer(routes, host="127.0.0.1") as server:
+        requests = create_http_requests(parse_url_options([f"localhost:{server.port}"], headers), None, None)
+        outcomes = await readiness.warm_up(requests, TIMEOUT, math.inf, error_seconds)
+    assert outcomes["GET /"].status == final_status
+
+
+async def test_requests_are_named_by_their_path_and_scanned_once(application: LoginApplication, tmp_path: Path) -> None:
+    requests = requests_of(application, tmp_path, f"{application.url}/api/profile", "/other", "/other", "/other?a=1")
+    declared = with_unique_names(without_duplicates(request.declared for request in requests))
+    assert [(request.name, request.name_in_application) for request in declared] == [
+        ("GET /api/profile", "profile"),
+        ("checkout", "checkout"),
+        ("GET /other", ""),
+        ("GET /other (2)", ""),
+    ]

@@ -275,3 +275,19 @@ async def test_a_canceled_scan_reverts_its_faults_and_lists_the_rest(dependencie
     assert (CheckName.TIMEOUT, NotReachedReason.CANCELED) in {
         (entry.check, entry.reason) for entry in result.not_reached
     }
+
+
+async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencies) -> None:
+    class BypassedProxies:
+        """A session whose faults never meet the service's traffic."""
+
+        async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+            return await dependencies.exchange(())
+
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    result = await Scanner(BypassedProxies(), [Endpoint("GET /cart", cart)], settings=SETTINGS).run()
+
+    assert not result.passed
+    assert [cell.need for cell in result.requests[0].needs] == [Need.NOT_TRIED]
