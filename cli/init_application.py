@@ -15,7 +15,7 @@ import click
 from raftchaos.cli.files import open_input
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.errors import UsageError
-from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput, Trial
+from raftchaos.onboarding.application import ApplicationDraft, ApplicationInput, RequestAttempt
 from raftchaos.onboarding.credentials import suspicious_parameters
 from raftchaos.onboarding.curl import parse_curl
 from raftchaos.onboarding.har import MAX_RECORDING_BYTES, parse_har
@@ -186,11 +186,11 @@ def print_trials(draft: ApplicationDraft) -> None:
             print_note(sanitize(f"{_describe(trial)} in {trial.milliseconds:.0f} ms; its limit is {limit} ms"))
 
 
-def _label(trial: Trial) -> str:
+def _label(trial: RequestAttempt) -> str:
     return f"{trial.request.method} {urlsplit(trial.request.url).path or '/'}"
 
 
-def _describe(trial: Trial) -> str:
+def _describe(trial: RequestAttempt) -> str:
     if trial.visit is None:
         return f"{_label(trial)} got no response"
     if redirect_url := trial.visit.response.redirect_url:

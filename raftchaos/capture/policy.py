@@ -127,7 +127,7 @@ class Destination:
 
 
 @dataclass(frozen=True, slots=True)
-class Dependency:
+class ProxyDecision:
     """The decision that a destination gets a proxy."""
 
     name: str
@@ -137,14 +137,14 @@ class Dependency:
     """Whether the server is probably started anew for each run of the command, at another address."""
 
 
-def decide(destination: Destination) -> Dependency | UntouchedReason:
+def decide(destination: Destination) -> ProxyDecision | UntouchedReason:
     """Return the dependency that a destination is, or the reason why it stays untouched."""
     reason = _find_objection(destination)
     if reason is not None and not (destination.named_as and reason in OVERRIDABLE_REASONS):
         return reason
     service = _identify_service(destination)
     may_move = bool(service) and (destination.is_descendant or is_container(destination))
-    return Dependency(_choose_name(destination, service), service, may_move)
+    return ProxyDecision(_choose_name(destination, service), service, may_move)
 
 
 def is_container(destination: Destination) -> bool:

@@ -100,7 +100,7 @@ class Router:
         self._configured_proxies: dict[HostPattern, ProxyView] = {}
         self._proxies_by_address: dict[str, ProxyView] = {}
         self._ownerships: dict[Listener, asyncio.Future[Ownership]] = {}
-        self._decisions: dict[str, policy.Dependency] = {}
+        self._decisions: dict[str, policy.ProxyDecision] = {}
         """What the policy said about each temporary proxy's server, by the name of the proxy."""
         self._https = HttpsPlan()
         self._name_relay = NameRelay(self._route_by_name)
@@ -176,7 +176,7 @@ class Router:
                 return await self.route(address)  # A server has just started, and its owner has not been examined.
         try:
             if proxy is None:
-                assert isinstance(decision, policy.Dependency)
+                assert isinstance(decision, policy.ProxyDecision)
                 proxy = await self._temporary_proxy(address, destination, decision)
             return await self._route_through(proxy, is_reusable=destination.has_listener)
         except (Forbidden, Refused) as error:
@@ -298,7 +298,7 @@ class Router:
     # ---- Proxies
 
     async def _temporary_proxy(
-        self, address: str, destination: policy.Destination, decision: policy.Dependency
+        self, address: str, destination: policy.Destination, decision: policy.ProxyDecision
     ) -> ProxyView:
         """Return the temporary proxy for a dependency, and create it if necessary."""
         upstream = address if destination.is_local else format_address(destination.named_as, destination.port)
@@ -342,7 +342,7 @@ class Router:
                 return proxy
         return None
 
-    def _find_vacant_proxy(self, destination: policy.Destination, decision: policy.Dependency) -> str | None:
+    def _find_vacant_proxy(self, destination: policy.Destination, decision: policy.ProxyDecision) -> str | None:
         """Return the name of the proxy that an earlier, now stopped instance of this server had, if there is one."""
         if not decision.may_move:
             return None

@@ -55,7 +55,7 @@ class ApplicationInput(NamedTuple):
         return [*self.requests, *self.recorded_requests]
 
 
-class Trial(NamedTuple):
+class RequestAttempt(NamedTuple):
     """The outcome of trying one request."""
 
     request: RecordedRequest
@@ -83,9 +83,9 @@ class ApplicationDraft(NamedTuple):
     document: Json
     secrets: Mapping[str, str]
     """The credentials that the document refers to, by name."""
-    trials: Sequence[Trial]
+    trials: Sequence[RequestAttempt]
     """The trial of each request of the document, in the same order."""
-    omitted: Sequence[Trial]
+    omitted: Sequence[RequestAttempt]
     """The trials of the recorded requests that no longer work."""
 
 
@@ -210,7 +210,7 @@ async def _try_request(
     session: Session | None,
     secrets: Secrets,
     criteria: HealthCriteria,
-) -> Trial:
+) -> RequestAttempt:
     """Send a request in the current session, and measure its response time."""
     shared_headers = {name: value for name, value in user_headers.items() if TOKEN_PLACEHOLDER not in value}
     if session is not None:
@@ -224,7 +224,7 @@ async def _try_request(
         current_request = replay.request._replace(headers={**replay.request.headers, **shared_headers})
         visit = await browser.visit(current_request)
         if not request.is_safe or visit.needs_login:
-            return Trial(request, replay.steps, visit, visit.response.milliseconds)
+            return RequestAttempt(request, replay.steps, visit, visit.response.milliseconds)
         if criteria.status is None and visit.destination.status < 300 <= visit.response.status:
             # The redirect itself would reach no dependency, so the page behind it is probed instead.
             request = request._replace(url=visit.destination.url)
@@ -234,11 +234,11 @@ async def _try_request(
         times = [(await browser.send(current_request)).milliseconds for _ in range(_SAMPLE_COUNT)]
     except Unreachable:
         # The application may not be running yet. The check of the written documents reports the reason.
-        return Trial(request, replay.steps, None)
-    return Trial(request, replay.steps, visit, statistics.median(times))
+        return RequestAttempt(request, replay.steps, None)
+    return RequestAttempt(request, replay.steps, visit, statistics.median(times))
 
 
-def _check_logged_in(trials: Iterable[Trial]) -> None:
+def _check_logged_in(trials: Iterable[RequestAttempt]) -> None:
     """Raise `Refused` if the application refused a request despite the login."""
     for trial in trials:
         if trial.visit is not None and trial.needs_login:
@@ -257,7 +257,7 @@ def latency_limit_ms(usual_ms: float) -> int:
     return min(steps * _LATENCY_STEP_MS, MAX_BELOW_MS)
 
 
-def _request_entry(name: str, trial: Trial, criteria: HealthCriteria) -> Json:
+def _request_entry(name: str, trial: RequestAttempt, criteria: HealthCriteria) -> Json:
     """Return an entry of the document's `requests`."""
     expect: Json = {}
     if criteria.status is not None:

@@ -131,5 +131,7 @@ class ScanNotStarted(RaftchaosError):
 
     spec = ErrorSpec("scan-not-started", 409, 4, True, "")
 
-    def __init__(self, problem: StartProblem, message: str, *, hint: str) -> None:
-        super().__init__(message, hint=hint, details={"problem": problem.value})
+    @classmethod
+    def because(cls, problem: StartProblem, message: str, *, hint: str) -> ScanNotStarted:
+        """Return the error for a problem, which becomes `details["problem"]`."""
+        return cls(message, hint=hint, details={"problem": problem.value})

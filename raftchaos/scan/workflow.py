@@ -264,7 +264,7 @@ class Scan:
             ending = f"was still running after {budget_seconds:g} s"
             if outcome.exit_code is not None:
                 ending = _describe_exit(outcome.exit_code)
-            raise ScanNotStarted(
+            raise ScanNotStarted.because(
                 StartProblem.TESTS_FAIL,
                 f"without any fault, the test command {ending}; {command.describe_output()}",
                 hint="a test command must pass; if the command starts a service, name its requests with --url",
@@ -345,12 +345,12 @@ class Scan:
         message = f"{problem} within {self._plan.start_timeout:g} s"
         if command is None:
             hint = "start the service first, or put its command after `--`"
-            return ScanNotStarted(StartProblem.NO_RESPONSE, message, hint=hint)
+            return ScanNotStarted.because(StartProblem.NO_RESPONSE, message, hint=hint)
         return _silent_command_error(message, command)
 
     def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedCommand | None) -> ScanNotStarted:
         if not failures:
-            return ScanNotStarted(
+            return ScanNotStarted.because(
                 StartProblem.NO_WORKING_REQUEST,
                 "the OpenAPI document has no operation that the scan can and may send",
                 hint="allow operations that write with --allow-writes, or name requests with --url",
@@ -359,7 +359,7 @@ class Scan:
             return self._no_response_error(f"{self._origins[0]} accepted connections, but did not respond", command)
         lines = _listing([f"{name}: {outcome.detail}" for name, outcome in failures.items()])
         output = "" if command is None else f"\n{command.describe_output()}"
-        return ScanNotStarted(
+        return ScanNotStarted.because(
             StartProblem.NO_WORKING_REQUEST,
             f"no request works, even without faults:{lines}{output}",
             hint="correct the requests; if they need a login, add --header, or describe it with `raftchaos init`; "
@@ -369,7 +369,7 @@ class Scan:
     def _no_dependency_error(self, command: ScannedCommand | None) -> ScanNotStarted:
         if command is None or not command.is_captured:
             advice = "put the command that starts your service after `--`, or " if command is None else ""
-            return ScanNotStarted(
+            return ScanNotStarted.because(
                 StartProblem.NO_DEPENDENCY,
                 "the peer has no proxy for a dependency, so there is nothing to inject faults into",
                 hint=f"{advice}add proxies with `raftchaos proxy add` and point your service at them",
@@ -382,7 +382,7 @@ class Scan:
             message += f". These connections passed untouched:{lines}"
         if any(entry.reason in OVERRIDABLE_REASONS for entry in untouched):
             hint = "if it is safe to disturb your connections to one of them, name it with --allow-host"
-        return ScanNotStarted(StartProblem.NO_DEPENDENCY, message, hint=hint)
+        return ScanNotStarted.because(StartProblem.NO_DEPENDENCY, message, hint=hint)
 
 
 @contextlib.asynccontextmanager
@@ -406,7 +406,7 @@ async def running_service(arguments: Sequence[str], origin: str, start_timeout: 
 
 
 def _already_running_error(origin: str) -> ScanNotStarted:
-    return ScanNotStarted(
+    return ScanNotStarted.because(
         StartProblem.ALREADY_RUNNING,
         f"{origin} already responds, although the command has not been started",
         hint="stop that service: the scan must start it in order to see its connections",
@@ -414,7 +414,7 @@ def _already_running_error(origin: str) -> ScanNotStarted:
 
 
 def _exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
-    return ScanNotStarted(
+    return ScanNotStarted.because(
         StartProblem.COMMAND_EXITED,
         f"the command {_describe_exit(exit_code)} before the scan began; {command.describe_output()}",
         hint=f"the command must start the service and stay in the foreground{further_advice}",
@@ -422,7 +422,7 @@ def _exited_error(command: LoggedCommand, exit_code: int, further_advice: str = 
 
 
 def _silent_command_error(message: str, command: LoggedCommand) -> ScanNotStarted:
-    return ScanNotStarted(
+    return ScanNotStarted.because(
         StartProblem.NO_RESPONSE,
         f"{message}; {command.describe_output()}",
         hint="check the host and the port, or allow more time with --start-timeout",

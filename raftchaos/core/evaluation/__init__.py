@@ -21,8 +21,7 @@ The main modules, in the order in which data flows:
 - `window_stats`: the observed time, errors, outages and error bursts in one window.
 - `slo`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `recovery`: whether the service recovered after the faults.
-- `periodicity`, `confounders` and `overload`: explanations for a breach other than the faults. `confinement` decides
-  whether another task could have reached the service.
+- `causes`: explanations for a breach other than the faults.
 - `task_monitor`: holds the samples of one task, and shows them by fault window.
 - `evaluator`: combines all of these for the planner, which decides what a task does next. Start reading here.
 - `verdict`: the final verdict. It uses `fault_coverage` to check that the faults were strong enough and missed

@@ -32,9 +32,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
+from raftchaos.core.evaluation.causes.confounders import find_confounder, find_kubelet_probes_hit, was_active_between
+from raftchaos.core.evaluation.causes.overload import HostLoadHistory, explain_slowness, find_slowness
 from raftchaos.core.evaluation.exposure import exposures, summarize_faults
-from raftchaos.core.evaluation.overload import HostLoadHistory, explain_slowness, find_slowness
 from raftchaos.core.evaluation.probe_series import ProbeSeries
 from raftchaos.core.evaluation.reach import ReachResult
 from raftchaos.core.evaluation.recovery import (

@@ -25,8 +25,8 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.core.evaluation.baseline.statuses import StatusBaseline
+from raftchaos.core.evaluation.causes.periodicity import Periodicity, detect_periodicity
 from raftchaos.core.evaluation.check_schedule import is_rate_limited
-from raftchaos.core.evaluation.periodicity import Periodicity, detect_periodicity
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.slo import Objective, SloStatus
 from raftchaos.core.evaluation.traffic import StragglerTracker

@@ -20,7 +20,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.evaluation.confinement import confining_namespaces
+from raftchaos.core.evaluation.causes.confinement import confining_namespaces
 from raftchaos.core.evaluation.verdict import Conclusion
 from raftchaos.core.explore import retention
 from raftchaos.core.fsm import run_reasons

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.capture.policy import Dependency, Destination, Program, decide
+from raftchaos.capture.policy import Destination, Program, ProxyDecision, decide
 from raftchaos.model.scan.untouched import UntouchedReason, describe_untouched
 
 
@@ -56,7 +56,7 @@ REMOTE = Destination("203.0.113.7", 443, is_local=False, has_listener=False)
 )
 def test_local_servers_and_named_hosts_are_dependencies(destination: Destination, name: str) -> None:
     decision = decide(destination)
-    assert isinstance(decision, Dependency)
+    assert isinstance(decision, ProxyDecision)
     assert decision.name == name
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.evaluation.confounders import find_confounder, find_kubelet_probes_hit
+from raftchaos.core.evaluation.causes.confounders import find_confounder, find_kubelet_probes_hit
 from raftchaos.core.fsm import commands as c
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletProbe
 from raftchaos.model.reasons.base import NameSample

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.api.handlers.scans import scan_experiment
-from raftchaos.core.evaluation.confounders import find_confounder
+from raftchaos.core.evaluation.causes.confounders import find_confounder
 from raftchaos.core.fsm import commands
 from raftchaos.errors import InvalidDocument
 from raftchaos.model.api.scans import ScanBody

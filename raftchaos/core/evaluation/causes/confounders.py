@@ -9,7 +9,7 @@ node. A breach with a confounder proves nothing about the service. These events 
 - Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active, and could have reached the service (see the module `confinement`).
 
-These events can explain any kind of failure. `raftchaos.core.evaluation.overload` finds the confounders that explain
+These events can explain any kind of failure. The module `overload` finds the confounders that explain
 only slow responses.
 """
 
@@ -22,7 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.evaluation.confinement import confining_namespaces, could_reach
+from raftchaos.core.evaluation.causes.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.model.explore.findings import Exploration
