@@ -319,12 +319,13 @@ class ApiServerFailed(RaftchaosError):
 
 def error_classes_by_code() -> dict[str, type[RaftchaosError]]:
     """Return all error classes, keyed by their code."""
+    error_classes: list[type[RaftchaosError]] = [RaftchaosError]
+    for error_class in error_classes:
+        error_classes.extend(error_class.__subclasses__())
+    # A subclass may inherit its code, and a class of another module may borrow one. Neither replaces the code's owner.
     classes_by_code: dict[str, type[RaftchaosError]] = {}
-    pending: list[type[RaftchaosError]] = [RaftchaosError]
-    while pending:
-        error_class = pending.pop()
-        classes_by_code.setdefault(error_class.spec.code, error_class)  # A subclass may merely inherit its code.
-        pending.extend(error_class.__subclasses__())
+    for error_class in sorted(error_classes, key=lambda error_class: error_class.__module__ != __name__):
+        classes_by_code.setdefault(error_class.spec.code, error_class)
     return classes_by_code
 
 

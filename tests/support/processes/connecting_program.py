@@ -70,8 +70,10 @@ def greet_clients(server: socket.socket) -> None:
 
 def start_server_named(name: str) -> int:
     """Start a child that greets clients under another program's name, and return its port."""
+    # Python would otherwise look for its library beside the real program of that name.
+    environment = {**os.environ, "PYTHONHOME": f"{sys.base_prefix}:{sys.base_exec_prefix}"}
     with socket.create_server(("127.0.0.1", 0)) as server:
-        subprocess.Popen([name, __file__, "serve"], executable=sys.executable, stdin=server)
+        subprocess.Popen([name, __file__, "serve"], executable=sys.executable, stdin=server, env=environment)
         return server.getsockname()[1]
 
 

@@ -25,7 +25,7 @@ def _without_capture(monkeypatch: pytest.MonkeyPatch) -> None:
         raise CaptureUnavailable(UnavailableReason.OLD_KERNEL)
 
     monkeypatch.setattr(captured_command, "exit_like", refuse)
-    monkeypatch.setattr(local_peer, "ensure_peer", lambda peers, _: peers)
+    monkeypatch.setattr(local_peer, "ensure_peer", lambda peers, _, for_capture: peers)
     monkeypatch.setattr(host_override, "exec_command", lambda *_: click.get_current_context().exit(0))
 
 
