@@ -104,6 +104,7 @@ async def test_an_unresponsive_node_is_not_reported_as_free_of_faults(served: Se
     for number, peer in enumerate(served.peers):
         address = served.addresses[number] if number != 1 else "127.0.0.1:1"
         served.log.append(commands.RegisterNode(peer.name, 2, "d" * 32, "h:1", address))
+    await served.stop(1)  # Otherwise a client that finds the first peer slow would ask this one directly.
     result = await ask("fault", "list")
     assert (result.code, "no active faults" in result.out) == (4, False)
     assert f"{served.peers[1].name} did not respond" in result.out
