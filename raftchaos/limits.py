@@ -195,7 +195,7 @@ MAX_DEADLINE: Final = 7 * 24 * 3600.0
 MAX_LABELS: Final = 64
 MAX_PROXIES: Final = 200
 MAX_TEMPORARY_PROXIES: Final = 128
-"""The part of MAX_PROXIES that captured programs may use, so that there is always room for configured proxies."""
+"""The part of MAX_PROXIES that captured programs may use, so that configured proxies can always be added."""
 TEMPORARY_PROXY_LEASE: Final = 15.0
 """A temporary proxy is removed this long after its owner has last renewed it."""
 MAX_PROXY_NAME_LENGTH: Final = 63

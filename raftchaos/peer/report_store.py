@@ -205,7 +205,9 @@ class ReportStore:
     def keep_scan(self, task: str, scan: StoredScan) -> None:
         """Keep the result of an unfinished scan. It enters the task's record if the cluster accepts its summary."""
         self._scans[task] = scan
-        self._scans = {task_id: kept for task_id, kept in self._scans.items() if task_id in self._peer.state.tasks}
+        self._scans = {
+            task_id: stored_scan for task_id, stored_scan in self._scans.items() if task_id in self._peer.state.tasks
+        }
 
     def _now_ms(self) -> int:
         return int(self._peer.clock.wall() * 1000)

@@ -209,7 +209,7 @@ class StartTlsSession:
         return self._start_tls("mysql", self._context)
 
     def _clear_mysql_ssl_flag(self) -> bytes:
-        """Clear CLIENT_SSL in the HandshakeResponse, so that the proxy goes on parsing the connection."""
+        """Clear CLIENT_SSL in the HandshakeResponse, so that the proxy keeps parsing the connection."""
         if len(self._client_buffer) <= MYSQL_CLIENT_FLAG_INDEX:
             return b""
         data = bytearray(self._pass_through())
