@@ -19,6 +19,16 @@ PINS = Path(__file__).with_name("pins")
 _DEFAULT_CACHE = Path(__file__).parents[2] / "build" / "applications" / "cache"
 _INSTALL_TIMEOUT_SECONDS = 900.0
 
+SERVER_PACKAGES = {
+    "mongodb": ("mongodb==8.3.7",),
+    "mysql": ("mysql-server==9.6.0", "mysql-client==9.6.0"),
+    "postgresql": ("postgresql==18.6",),
+    "rabbitmq": ("rabbitmq-server==4.2.5",),
+    "redis": ("redis-server==8.8.0",),
+    "valkey": ("valkey-server==9.1.0",),
+}
+"""The conda-forge packages of the current servers that tests use beside Debian's older ones."""
+
 _INSTALL_COMMANDS = {
     "git": "apt-get install git",
     "initdb": "apt-get install postgresql",
@@ -52,6 +62,18 @@ def install_from_conda_forge(name: str, version: str) -> Path:
         processes.run(command, timeout=_INSTALL_TIMEOUT_SECONDS)
 
     return _install_once(name, version, install) / "prefix" / "bin"
+
+
+def install_server(name: str) -> Path:
+    """Install a server of `SERVER_PACKAGES` with its dependencies, and return the folder that contains its programs."""
+    packages = SERVER_PACKAGES[name]
+
+    def install(processes: ProcessGroup) -> None:
+        options = ["--yes", "--quiet", "--override-channels", "--channel", "conda-forge"]
+        command = [find_program("micromamba"), "create", *options, "--prefix", processes.folder / "prefix", *packages]
+        processes.run(command, timeout=_INSTALL_TIMEOUT_SECONDS)
+
+    return _install_once(name, " ".join(packages), install) / "prefix" / "bin"
 
 
 def install_from_pypi(name: str) -> Path:
