@@ -14,6 +14,7 @@ from raftchaos.model.faults.proxy.redis_error import RedisErrorParameters
 from raftchaos.proxy.faults.base import RefusingFault
 from raftchaos.proxy.protocols.redis.calls import WRITE_COMMANDS, command_set
 from raftchaos.proxy.protocols.redis.codec import RedisCommand
+from raftchaos.proxy.protocols.redis.unblocking import UNBLOCKED_REPLY, BlockedCommand
 from raftchaos.safe_regex import Glob
 
 _ALLOWED_WHEN_OUT_OF_MEMORY: Final = command_set(
@@ -110,7 +111,9 @@ class RedisError(RefusingFault):
         self._key_globs = [Glob(key) for key in match.key or ()] if match else []
         self._error_reply = f"-{self._state.message}\r\n".encode()
 
-    def error_reply(self, request: RedisCommand) -> bytes | None:
+    def error_reply(self, request: RedisCommand | BlockedCommand) -> bytes | None:
+        if isinstance(request, BlockedCommand):
+            return UNBLOCKED_REPLY if self._unblocks(request) else None
         name = request.name
         state = self._state
         is_rejected = name in state.rejected_commands if state.rejected_commands else name not in state.allowed_commands
@@ -126,6 +129,12 @@ class RedisError(RefusingFault):
             return self._error_reply
         self.count_unmatched()
         return None
+
+    def _unblocks(self, command: BlockedCommand) -> bool:
+        """Return whether the fault imitates a demotion that ends this command. The command's key is not known."""
+        if b"role:master" not in self._state.info_replacements or self._key_globs or self.call_selector is not None:
+            return False
+        return not self._command_globs or any(glob.matches(command.name) for glob in self._command_globs)
 
     def counter_name(self, request: RedisCommand) -> str:
         return "commands"

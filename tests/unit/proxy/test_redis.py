@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
@@ -90,6 +90,61 @@ def test_inline_commands_are_refused_in_order() -> None:
     assert driver.sent[DOWNSTREAM] == b""
     driver.service(b"+PONG\r\n")
     assert driver.sent[DOWNSTREAM] == b"+PONG\r\n" + READONLY
+
+
+def _blocked_consumer() -> EngineDriver:
+    driver = EngineDriver()
+    driver.client(redis_command("BLPOP", "jobs", "0"))
+    driver.advance(1)
+    return driver
+
+
+def test_a_blocked_client_gets_its_error_only_when_the_server_has_closed() -> None:
+    driver = _blocked_consumer()
+    demotion = fault("redis_error")
+    driver.set_faults(demotion)
+    assert driver.shut == [True, False]
+    assert driver.sent[DOWNSTREAM] == b""
+    driver.eof(DOWNSTREAM)
+    assert driver.sent[DOWNSTREAM].startswith(b"-UNBLOCKED")
+    assert driver.over is Close
+    assert demotion.effect.report() == {"touched": 1, "commands": 1}
+
+
+def test_a_job_that_is_on_its_way_to_a_blocked_client_is_delivered() -> None:
+    job = redis_command("jobs", "job-1")
+    driver = _blocked_consumer()
+    driver.set_faults(fault("redis_error"))
+    driver.service(job)
+    driver.eof(DOWNSTREAM)
+    assert driver.sent[DOWNSTREAM] == job
+    assert driver.over is Close
+
+
+def test_a_blocked_client_is_unblocked_even_if_the_server_never_closes() -> None:
+    driver = _blocked_consumer()
+    driver.set_faults(fault("redis_error"))
+    driver.set_faults()
+    driver.advance(5)
+    assert driver.sent[DOWNSTREAM].startswith(b"-UNBLOCKED")
+    assert driver.over is Close
+
+
+def test_a_command_that_is_answered_at_once_does_not_count_as_blocked() -> None:
+    driver = EngineDriver()
+    driver.client(redis_command("XREAD", "STREAMS", "events", "0"))
+    driver.set_faults(fault("redis_error"))
+    driver.service(b"*-1\r\n")
+    driver.advance(5)
+    assert driver.shut == [False, False]
+
+
+@pytest.mark.parametrize("parameters", [{"error": "oom"}, {"match": {"command": "set"}}, {"match": {"key": "cart:*"}}])
+def test_only_a_demotion_unblocks_clients(parameters: dict[str, object]) -> None:
+    driver = _blocked_consumer()
+    driver.set_faults(fault("redis_error", 1, **parameters))
+    driver.advance(5)
+    assert driver.shut == [False, False]
 
 
 def test_a_large_value_is_not_buffered() -> None:

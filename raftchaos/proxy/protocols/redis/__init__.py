@@ -2,5 +2,6 @@
 
 - `codec` finds the boundaries of commands and replies.
 - `filter` pairs replies with commands, and injects errors.
+- `unblocking` describes how a waiting command, such as BLPOP, is ended without losing a job.
 - `address_rewrite` replaces the addresses that Redis Cluster and Redis Sentinel announce.
 """

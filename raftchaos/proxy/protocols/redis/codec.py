@@ -49,6 +49,11 @@ class CommandReader:
         self.remaining_bytes = 0
         """The number of bytes of the current argument that have not been read yet."""
 
+    @property
+    def is_between_commands(self) -> bool:
+        """Whether the next byte starts a command."""
+        return not (self._remaining_arguments or self.remaining_bytes or self.buffer)
+
     def read_single(self, data: bytes) -> bytes:
         """Return the lowercase name of the command if `data` is exactly one small command, and b"" otherwise.
 
@@ -176,6 +181,11 @@ class ReplyReader:
         self._is_error = False
         self.remaining_bytes = 0
         """The number of bytes of the current value that have not been read yet."""
+
+    @property
+    def is_between_replies(self) -> bool:
+        """Whether the next byte starts a reply."""
+        return not (self._remaining_values or self.remaining_bytes or self._partial_line)
 
     def is_single_reply(self, data: bytes) -> bool:
         """Return whether `data` is exactly one string, integer or error, and no earlier reply is incomplete.

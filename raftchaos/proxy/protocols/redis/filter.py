@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from typing import ClassVar, Final, NamedTuple
 
@@ -24,7 +24,10 @@ from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import SUBSCRIBED_COUNTER
 from raftchaos.proxy.calls.tracker import ReplyQueue
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
+from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.redis import unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
@@ -80,13 +83,17 @@ class RedisFilter(RequestResponseFilter):
     __slots__ = (
         "_awaiting_calls",
         "_command_reader",
+        "_deadline",
         "_expected_replies",
+        "_fault_began_at",
         "_library_name",
         "_library_version",
         "_queued_commands",
         "_reply_buffer",
         "_reply_reader",
         "_transaction_failed",
+        "_unblock_reply",
+        "delayed_count",
     )
 
     protocol: ClassVar[str] = "redis"
@@ -106,6 +113,10 @@ class RedisFilter(RequestResponseFilter):
         self._awaiting_calls = ReplyQueue()
         self._library_name = b""
         self._library_version = b""
+        self._fault_began_at = 0.0
+        # The error that the blocked command gets when the server has closed. It is set when the proxy half-closes.
+        self._unblock_reply = b""
+        self._set_deadline(NEVER)
 
     @property
     def has_pending_work(self) -> bool:
@@ -250,6 +261,65 @@ class RedisFilter(RequestResponseFilter):
             self.command_timer.on_response(failed=True)
             self._add_output(output, injected_reply.data, now, out)
             self.calls.complete(self._awaiting_calls.pop(), now, failed=True)
+
+    # ---- Blocked commands (see `unblocking`)
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        previous_toxics = self.toxics
+        super().set_toxics(toxics, now, out)
+        if not self._unblock_reply and any(toxic not in previous_toxics for toxic in self.toxics):
+            self._fault_began_at = now
+            self._begin_unblocking(now, out)
+
+    def _set_deadline(self, deadline: float) -> None:
+        self._deadline = deadline
+        self.delayed_count = int(deadline != NEVER)
+
+    def next_deadline(self) -> float:
+        return self._deadline
+
+    def send_due(self, now: float, out: list[Command]) -> None:
+        if now < self._deadline:
+            return
+        if self._unblock_reply:
+            self._finish_unblocking(now, out)
+        else:
+            self._begin_unblocking(now, out)
+
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        super().flush_partial(direction, now, out)
+        if direction == DOWNSTREAM:  # The server has closed the connection.
+            self._finish_unblocking(now, out)
+
+    def _begin_unblocking(self, now: float, out: list[Command]) -> None:
+        """Half-close the connection to the server if a toxic refuses the command that is blocked there."""
+        self._set_deadline(NEVER)
+        pending_requests = self.command_timer.pending_requests
+        if not any(
+            name in unblocking.WAITING_COMMANDS and at <= self._fault_began_at for name, at, _ in pending_requests
+        ):
+            return
+        name, requested_at, _ = pending_requests[0]
+        if name not in unblocking.WAITING_COMMANDS or now < requested_at + unblocking.BLOCKED_AFTER_SECONDS:
+            self._set_deadline(now + unblocking.BLOCKED_AFTER_SECONDS)
+        elif error := self.injected_error(unblocking.BlockedCommand(name.lower())):
+            self._unblock_reply = error
+            if self._command_reader.is_between_commands:
+                self.pipeline.emit(UPSTREAM, None, unblocking.EMPTY_COMMAND, now, out)
+            self.pipeline.input_ended[UPSTREAM] = True
+            self._set_deadline(now + unblocking.SERVER_CLOSE_TIMEOUT_SECONDS)
+
+    def _finish_unblocking(self, now: float, out: list[Command]) -> None:
+        """Send the error unless the server has answered the command after all, and close the connection."""
+        self._set_deadline(NEVER)
+        if not self._unblock_reply:
+            return
+        pending_requests = self.command_timer.pending_requests
+        oldest_name = pending_requests[0][0] if pending_requests else ""
+        if oldest_name in unblocking.WAITING_COMMANDS and self._reply_reader.is_between_replies:
+            self.on_data(DOWNSTREAM, self._unblock_reply, now, out)
+        self._unblock_reply = b""
+        self.pipeline.input_ended[DOWNSTREAM] = True
 
     # ---- Connection state
 
