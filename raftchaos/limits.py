@@ -567,6 +567,8 @@ MAX_LOADS: Final = 10
 """The maximum number of loads of one document."""
 MAX_LOAD_RATE: Final = 1_000.0
 """The maximum number of requests per second of one load. One core can send about twice as many."""
+MAX_JOBS: Final = 50_000
+"""The maximum number of jobs in one job ledger. They take about 10 MB of memory."""
 MAX_AUDITED_WRITES: Final = 500_000
 """The maximum number of a load's writes that one node records, to verify later that none was lost.
 

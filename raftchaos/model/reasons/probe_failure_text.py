@@ -219,6 +219,41 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             )
         case probe_failures.TooManyWrites():
             return f"only the first {failure.limit} writes were recorded"
+        case probe_failures.JobRefused():
+            return f'the producer answered "{failure.error}"'
+        case _:
+            return _describe_job_ledger_failure(failure)
+
+
+def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> str:
+    match failure:
+        case probe_failures.ProducerNotStarted():
+            return f"the producer cannot be started: {failure.error}"
+        case probe_failures.ProducerExited():
+            ending = "closed its output" if failure.exit_code is None else f"exited with code {failure.exit_code}"
+            clause = f"the producer {ending}, but it must keep running and answer `error ...` if a job fails"
+            return f"{clause}: {failure.last_error_line}" if failure.last_error_line else clause
+        case probe_failures.ProducerUnresponsive():
+            return (
+                f"the producer has not answered for {failure.waited_seconds:.0f} s: it hangs, or does not flush its "
+                "output after each line"
+            )
+        case probe_failures.ProducerOutputInvalid():
+            if failure.is_extra_reply:
+                return f'the producer printed "{failure.line}" although no job was waiting, expected one line per job'
+            return f'the producer printed "{failure.line}", expected `ok` or `error ...`; send other output to stderr'
+        case probe_failures.CompletionsUnreadable():
+            return f"the completed jobs cannot be read: {failure.error}"
+        case probe_failures.CompletionsTruncated():
+            return "the file of completed jobs was truncated, so the missing jobs may have been done; only append to it"
+        case probe_failures.NoJobAccepted():
+            return f"no job was accepted: {_describe(failure.cause) if failure.cause else 'none was answered'}"
+        case probe_failures.NoJobDone():
+            return "no job was done before the faults: start the worker, and let each job record its ID when it is done"
+        case probe_failures.JobsRepeatedWithoutFault():
+            return "a job was listed twice before the faults: record the ID only once each time that a job is done"
+        case probe_failures.TooManyJobs():
+            return f"the ledger is full after {failure.limit} jobs: submit fewer jobs per second"
         case _:
             assert_never(failure)
 

@@ -705,6 +705,86 @@ class TooManyWrites(MeasurementFailure, frozen=True, tag="tooManyWrites"):
     limit: Count
 
 
+# A job ledger (see `raftchaos.jobs`) could not submit jobs, or could not tell which are done.
+
+
+class JobRefused(ServiceFailure, frozen=True, tag="jobRefused"):
+    """The producer reported that the queue did not accept a job. `error` is an excerpt of its reply."""
+
+    error: FailureText
+
+
+class ProducerNotStarted(MeasurementFailure, frozen=True, tag="producerNotStarted"):
+    """The producer's command does not exist, or may not be run."""
+
+    error: FailureText
+
+
+class ProducerExited(MeasurementFailure, frozen=True, tag="producerExited"):
+    """The producer has exited. `exit_code` is None if it has only closed its output."""
+
+    exit_code: Integer | None
+    last_error_line: FailureText = ""
+
+
+class ProducerUnresponsive(MeasurementFailure, frozen=True, tag="producerUnresponsive"):
+    """The producer has not replied to a job."""
+
+    waited_seconds: Finite
+
+
+class ProducerOutputInvalid(MeasurementFailure, frozen=True, tag="producerOutputInvalid"):
+    """The producer printed a line that is not a reply, or a reply although no job awaited one."""
+
+    line: FailureText
+    is_extra_reply: bool = False
+
+
+class CompletionsUnreadable(MeasurementFailure, frozen=True, tag="completionsUnreadable"):
+    """The file, command or URL that lists the completed jobs cannot be read."""
+
+    error: FailureText
+
+
+class CompletionsTruncated(MeasurementFailure, frozen=True, tag="completionsTruncated"):
+    """Jobs seem not to be done, but the file of completions was truncated and may have listed them."""
+
+
+class NoJobAccepted(MeasurementFailure, frozen=True, tag="noJobAccepted"):
+    """The queue accepted no job. `cause` is the producer's last error, if there was one."""
+
+    cause: JobRefused | None = None
+
+
+class NoJobDone(MeasurementFailure, frozen=True, tag="noJobDone"):
+    """No job was done even before the faults, so the worker or the source of completions is not set up correctly."""
+
+
+class JobsRepeatedWithoutFault(MeasurementFailure, frozen=True, tag="jobsRepeatedWithoutFault"):
+    """A job was listed more than once before the faults, so the source may mention each completion several times."""
+
+
+class TooManyJobs(MeasurementFailure, frozen=True, tag="tooManyJobs"):
+    """The ledger is full, so no further job was submitted."""
+
+    limit: Count
+
+
+JobLedgerFailure = (
+    ProducerNotStarted
+    | ProducerExited
+    | ProducerUnresponsive
+    | ProducerOutputInvalid
+    | CompletionsUnreadable
+    | CompletionsTruncated
+    | NoJobAccepted
+    | NoJobDone
+    | JobsRepeatedWithoutFault
+    | TooManyJobs
+)
+"""A reason why a job ledger says nothing about the workers."""
+
+
 ProbeFailure = (
     ResponseTimeout
     | NetworkFailure
@@ -766,6 +846,8 @@ ProbeFailure = (
     | RecordsDisappearing
     | NoRecordsListed
     | TooManyWrites
+    | JobRefused
+    | JobLedgerFailure
 )
 """Any failure. Functions that return a failure return None on success."""
 

@@ -240,6 +240,42 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         "ledger.read shows none of 10 confirmed records; its response must contain the names of the records",
     ),
     (probe_failures.TooManyWrites(1000), "only the first 1000 writes were recorded"),
+    (probe_failures.JobRefused("error: full"), 'the producer answered "error: full"'),
+    (probe_failures.ProducerNotStarted("no such file"), "the producer cannot be started: no such file"),
+    (
+        probe_failures.ProducerExited(1, "KeyError"),
+        "the producer exited with code 1, but it must keep running and answer `error ...` if a job fails: KeyError",
+    ),
+    (
+        probe_failures.ProducerUnresponsive(60),
+        "the producer has not answered for 60 s: it hangs, or does not flush its output after each line",
+    ),
+    (
+        probe_failures.ProducerOutputInvalid("hello"),
+        'the producer printed "hello", expected `ok` or `error ...`; send other output to stderr',
+    ),
+    (
+        probe_failures.ProducerOutputInvalid("ok", is_extra_reply=True),
+        'the producer printed "ok" although no job was waiting, expected one line per job',
+    ),
+    (probe_failures.CompletionsUnreadable("denied"), "the completed jobs cannot be read: denied"),
+    (
+        probe_failures.CompletionsTruncated(),
+        "the file of completed jobs was truncated, so the missing jobs may have been done; only append to it",
+    ),
+    (
+        probe_failures.NoJobAccepted(probe_failures.JobRefused("error")),
+        'no job was accepted: the producer answered "error"',
+    ),
+    (
+        probe_failures.NoJobDone(),
+        "no job was done before the faults: start the worker, and let each job record its ID when it is done",
+    ),
+    (
+        probe_failures.JobsRepeatedWithoutFault(),
+        "a job was listed twice before the faults: record the ID only once each time that a job is done",
+    ),
+    (probe_failures.TooManyJobs(10), "the ledger is full after 10 jobs: submit fewer jobs per second"),
 ]
 EXAMPLES: Final = [failure for failure, _ in SENTENCES]
 
