@@ -11,6 +11,7 @@ is never used again. A late reply thus cannot be taken for that of the next job.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 from raftchaos.jobs.commands import Command, RunningCommand
@@ -38,10 +39,35 @@ class Producer(Protocol):
         """Release the producer's resources."""
 
 
+class ProducerProcess(Protocol):
+    """The running command of a producer."""
+
+    stdin: asyncio.StreamWriter
+    stdout: asyncio.StreamReader
+
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code, or None while the command runs."""
+
+    @property
+    def last_error_line(self) -> str:
+        """The last line on standard error, or an empty string."""
+
+    async def wait_for_exit(self) -> None:
+        """Wait briefly until the command has exited."""
+
+    async def stop(self) -> None:
+        """Kill the command, and release the pipes."""
+
+
+Launcher = Callable[[], Awaitable[ProducerProcess]]
+"""Starts a producer's command in a special way, for example with its connections captured. Raises OSError."""
+
+
 class CommandProducer:
     """A `Producer` that runs a command. The command starts with the first job, and is never restarted."""
 
-    def __init__(self, command: Command, timeout_seconds: float = DEFAULT_REPLY_TIMEOUT_SECONDS) -> None:
+    def __init__(self, command: Command | Launcher, timeout_seconds: float = DEFAULT_REPLY_TIMEOUT_SECONDS) -> None:
         """Create the producer.
 
         Args:
@@ -50,7 +76,7 @@ class CommandProducer:
         """
         self._command = command
         self._timeout_seconds = timeout_seconds
-        self._running: RunningCommand | None = None
+        self._running: ProducerProcess | None = None
         self._output_reader: asyncio.Task[None] | None = None
         self._lock = asyncio.Lock()
         self._is_idle = asyncio.Event()
@@ -90,11 +116,12 @@ class CommandProducer:
         finally:
             await running.stop()
 
-    async def _start(self) -> RunningCommand:
+    async def _start(self) -> ProducerProcess:
+        command = self._command
         try:
-            self._running = await RunningCommand.start(self._command)
+            self._running = await (RunningCommand.start(command) if isinstance(command, Command) else command())
         except OSError as error:
-            self._failure = ProducerNotStarted(f"{self._command.argv[0]}: {error.strerror or error}")
+            self._failure = ProducerNotStarted(str(error))
             raise JobLedgerError(self._failure) from None
         self._output_reader = asyncio.create_task(self._read_output(self._running))
         return self._running
@@ -112,7 +139,7 @@ class CommandProducer:
         self._failure = self._failure or failure
         self._is_idle.set()
 
-    async def _read_output(self, running: RunningCommand) -> None:
+    async def _read_output(self, running: ProducerProcess) -> None:
         try:
             while self._failure is None and (line := await running.stdout.readline()):
                 self._on_line(line.decode(errors="replace").strip())
