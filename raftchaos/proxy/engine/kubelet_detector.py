@@ -22,11 +22,12 @@ SILENCE_TIMEOUT_SECONDS: Final = 1.0
 class KubeletDetector:
     """Inspects the first bytes of one connection until it is clear whether they are a kubelet probe."""
 
-    __slots__ = ("_http2_stream", "_probes")
+    __slots__ = ("_http2_stream", "_probes", "_service_speaks_http2")
 
     def __init__(self, probes: Sequence[KubeletProbe]) -> None:
         self._probes = [(unquote_to_bytes(probe.path), probe.agent.encode()) for probe in probes if probe.path]
         self._http2_stream: http2_codec.DirectionState | None = None  # This is set if the client speaks HTTP/2.
+        self._service_speaks_http2 = False
 
     def is_kubelet(self, data: bytes) -> bool | None:
         """Inspect more data from the client, and return whether the client is the kubelet, or None if undecided."""
@@ -43,6 +44,16 @@ class KubeletDetector:
             return False
         user_agents = [value for name, value in head.headers if name.lower() == b"user-agent"]
         return self._matches_probe(head.target, *user_agents)
+
+    def is_ruled_out_by_service(self, data: bytes) -> bool:
+        """Inspect data that the service sends before the first request, and return whether it rules out a probe.
+
+        During a probe, only an HTTP/2 server sends such data: its settings, and then any number of other frames that
+        concern the connection, such as the acknowledgement of the client's settings.
+        """
+        if not self._service_speaks_http2:
+            self._service_speaks_http2 = http2_codec.may_be_server_preface(data)
+        return not self._service_speaks_http2
 
     def _is_grpc_probe(self, stream: http2_codec.DirectionState, data: bytes) -> bool | None:
         if GRPC_HEALTH_PATH.encode() not in dict(self._probes):

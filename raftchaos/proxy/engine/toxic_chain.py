@@ -18,7 +18,6 @@ from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.kubelet_detector import SILENCE_TIMEOUT_SECONDS, KubeletDetector
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
-from raftchaos.proxy.protocols.http2.codec import may_be_server_preface
 
 
 class ToxicChain:
@@ -77,15 +76,11 @@ class ToxicChain:
             self.is_real_client = False
 
     def is_kubelet(self, direction: int, data: bytes) -> bool | None:
-        """Inspect early data, and return whether the connection is a kubelet probe, or None if more data is needed.
-
-        During a probe, the service sends nothing before the request except its HTTP/2 settings. Any other early data
-        from the service therefore means that the connection is not a probe.
-        """
+        """Inspect early data, and return whether the connection is a kubelet probe, or None if more data is needed."""
         assert self.kubelet_detector is not None
         if direction == UPSTREAM:
             return self.kubelet_detector.is_kubelet(data)
-        return None if may_be_server_preface(data) else False
+        return False if self.kubelet_detector.is_ruled_out_by_service(data) else None
 
     def set_client_kind(self, *, is_real_client: bool) -> None:
         """Record whether the connection comes from a real client or from the kubelet."""

@@ -75,7 +75,9 @@ def test_a_grpc_probe_is_recognized_by_its_call() -> None:
         driver.service(settings)
         driver.client(PREFACE)
         driver.client(settings)
-        assert driver.sent == [PREFACE + settings, settings]
+        acknowledgement = encode_frame(SETTINGS, 1, 0, b"")
+        driver.service(acknowledgement)
+        assert driver.sent == [PREFACE + settings, settings + acknowledgement]
         driver.client(encode_header_block(1, [(b":path", GRPC_HEALTH_PATH.encode()), (b"user-agent", agent)]))
         assert (driver.over is None) is is_kubelet
         assert driver.over in (None, Reset)
