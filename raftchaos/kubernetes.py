@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode, urlsplit
 
+from raftchaos._version import VERSION
 from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import ApiServerFailed, UsageError
 
@@ -33,7 +34,10 @@ CONSENT_ANNOTATION: Final = "raftchaos.io/chaos"
 """The annotation that opts a namespace, a pod or a node in to faults. Its value must be `enabled`."""
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
+FIELD_MANAGER: Final = "raftchaos"
+"""The name under which Kubernetes records the fields that raftchaos has written, and reports conflicts over them."""
 
+_METHODS_THAT_WRITE_FIELDS: Final = ("POST", "PUT", "PATCH")
 _TIMEOUT_SECONDS: Final = 5.0  # The API server usually responds within milliseconds.
 _MAX_RESPONSE_BYTES: Final = 32 * 1024 * 1024  # This is enough for a few thousand pods.
 
@@ -88,6 +92,25 @@ def is_pod_ready(pod: Json) -> bool:
     conditions = pod.get("status", {}).get("conditions", ())
     has_condition = any(condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions)
     return has_condition and "deletionTimestamp" not in pod["metadata"]
+
+
+def long_running_containers(spec: Json) -> dict[str, Json]:
+    """Return the containers that run for the whole life of a pod, by their JSON pointers in the pod.
+
+    The regular containers come first. They are followed by the native sidecars, which are init containers with
+    `restartPolicy: Always`.
+    """
+    containers = {f"/spec/containers/{index}": container for index, container in enumerate(spec["containers"])}
+    for index, container in enumerate(spec.get("initContainers", ())):
+        if container.get("restartPolicy") == "Always":
+            containers[f"/spec/initContainers/{index}"] = container
+    return containers
+
+
+def count_restarts(pod: Json) -> int:
+    """Return how often the containers of a pod have restarted, including its sidecars and other init containers."""
+    statuses = [*pod["status"].get("containerStatuses", ()), *pod["status"].get("initContainerStatuses", ())]
+    return sum(status["restartCount"] for status in statuses)
 
 
 def controller_of(metadata: Json) -> tuple[str, str]:
@@ -167,13 +190,16 @@ class Kubernetes:
 
     def request(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
         """Send one request with an optional JSON body, and return the parsed response. Raises ApiServerFailed."""
+        if method in _METHODS_THAT_WRITE_FIELDS:
+            separator = "&" if "?" in path else "?"
+            path += f"{separator}fieldManager={FIELD_MANAGER}"
         try:
             url = urlsplit(self.url)
             response = fetch(
                 HttpEndpoint(url.netloc, self.tls_context()),
                 method,
                 url.path + path,
-                headers={**self.auth_headers(), "Content-Type": content_type},
+                headers={**self.headers(), "Content-Type": content_type},
                 body=None if body is None else json.dumps(body).encode(),
                 timeout=self.timeout,
                 max_bytes=self.max_response_bytes,
@@ -184,11 +210,15 @@ class Kubernetes:
             raise error_from_response(response.status, response.body)
         return parse_json_object(response.body)
 
-    def auth_headers(self) -> dict[str, str]:
-        """Return the authentication headers. The token is read each time, because it rotates hourly. Raises OSError."""
-        if self.account_dir is None:
-            return {}
-        return {"Authorization": f"Bearer {(self.account_dir / 'token').read_text().strip()}"}
+    def headers(self) -> dict[str, str]:
+        """Return the headers that identify this client. Raises OSError.
+
+        The token is read each time, because it rotates hourly.
+        """
+        headers = {"User-Agent": f"raftchaos/{VERSION}"}
+        if self.account_dir is not None:
+            headers["Authorization"] = f"Bearer {(self.account_dir / 'token').read_text().strip()}"
+        return headers
 
     def tls_context(self) -> ssl.SSLContext | None:
         """Return the TLS context that verifies the server, or None without a service account. Raises OSError."""

@@ -124,9 +124,7 @@ class ApiServerClient:
         )
         partial_line = b""
         try:
-            async with self._session.get(
-                url, headers=self._blocking_client.auth_headers(), timeout=timeout
-            ) as response:
+            async with self._session.get(url, headers=self._blocking_client.headers(), timeout=timeout) as response:
                 if response.status >= 400:
                     raise error_from_response(response.status, await response.read())
                 async for chunk in response.content.iter_any():

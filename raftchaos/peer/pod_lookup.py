@@ -32,6 +32,7 @@ from raftchaos.kubernetes import (
     label_selector,
     list_node_names,
     list_pods,
+    long_running_containers,
 )
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
@@ -201,7 +202,7 @@ def choose_pods(
 def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Mapping[str, str]) -> Pod:
     name = _metadata(manifest)["name"]
     kubernetes_node = manifest["spec"]["nodeName"]
-    container_names = [entry["name"] for entry in manifest["spec"]["containers"]]
+    container_names = [entry["name"] for entry in long_running_containers(manifest["spec"]).values()]
     if rule.container and rule.container not in container_names:
         raise Refused(
             f"the pod {rule.namespace}/{name} has no container {rule.container}; "
@@ -222,7 +223,8 @@ def _to_pod(rule: PodRule, manifest: Json, ports: Sequence[int | str], peers: Ma
 
 def _tcp_ports(pod: Json, requested_ports: Sequence[int | str]) -> tuple[int, ...]:
     """Return the numbers of the requested TCP ports of a pod, or of all declared ones if none is requested."""
-    declared_ports = [port for container in pod["spec"]["containers"] for port in container.get("ports", [])]
+    containers = long_running_containers(pod["spec"]).values()
+    declared_ports = [port for container in containers for port in container.get("ports", [])]
     ports_by_name = {
         port.get("name", ""): port["containerPort"] for port in declared_ports if port.get("protocol", "TCP") == "TCP"
     }
@@ -234,7 +236,7 @@ def _tcp_ports(pod: Json, requested_ports: Sequence[int | str]) -> tuple[int, ..
 
 def _kubelet_probes(spec: Json) -> Iterator[KubeletProbe]:
     """Yield the network probes that the kubelet sends to the containers of a pod."""
-    for container in [*spec["containers"], *spec.get("initContainers", [])]:
+    for container in long_running_containers(spec).values():
         ports_by_name = {port.get("name", ""): port["containerPort"] for port in container.get("ports", [])}
         for kind in ("startupProbe", "livenessProbe", "readinessProbe"):
             probe = container.get(kind, {})

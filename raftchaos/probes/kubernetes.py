@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raftchaos.kubernetes import Json, is_pod_ready
+from raftchaos.kubernetes import Json, count_restarts, is_pod_ready
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.state.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
@@ -40,7 +40,7 @@ class KubernetesProber(Prober):
         Restarts are counted from the first call of this method.
         """
         expect = self._expect
-        restarts_by_pod = {pod["metadata"]["uid"]: _restart_count(pod) for pod in pods}
+        restarts_by_pod = {pod["metadata"]["uid"]: count_restarts(pod) for pod in pods}
         if self._initial_restarts is None:
             self._initial_restarts = restarts_by_pod
         ready_count = sum(is_pod_ready(pod) for pod in pods)
@@ -62,7 +62,3 @@ def _is_finished(pod: Json) -> bool:
     Such a pod does not count as unready, because another pod may replace it.
     """
     return pod["status"].get("phase") == "Succeeded" or "deletionTimestamp" in pod["metadata"]
-
-
-def _restart_count(pod: Json) -> int:
-    return sum(container["restartCount"] for container in pod["status"].get("containerStatuses", []))

@@ -30,10 +30,6 @@ from raftchaos.threads import run_blocking
 
 _EVICTION_RETRY_SECONDS: Final = 5.0
 """The delay before retrying an eviction that a PodDisruptionBudget has blocked."""
-_EVICTION_API_VERSIONS: Final = ("policy/v1", "policy/v1beta1")
-"""The API versions to try for an eviction, in order. Kubernetes before 1.22 knows only the second."""
-_UNKNOWN_VERSION_STATUS: Final = 400
-"""The HTTP status for an API version that the server does not know."""
 _BUDGET_NAME: Final = re.compile(r"The disruption budget (\S+)")
 """The name of the budget in a refusal. The API server provides it only as a part of this message."""
 
@@ -191,14 +187,7 @@ def _evict(server: Kubernetes, pod: Json) -> None:
     """Request a pod's eviction. Raises `ApiServerFailed`, for example if a PodDisruptionBudget blocks it."""
     metadata = {name: pod["metadata"][name] for name in ("name", "namespace")}
     path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/eviction"
-    for version in _EVICTION_API_VERSIONS:
-        try:
-            server.request("POST", path, {"apiVersion": version, "kind": "Eviction", "metadata": metadata})
-        except ApiServerFailed as error:
-            if error.status != _UNKNOWN_VERSION_STATUS or version == _EVICTION_API_VERSIONS[-1]:
-                raise
-        else:
-            return
+    server.request("POST", path, {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata})
 
 
 def _obstacle_for(error: ApiServerFailed, namespace: str) -> _Obstacle:

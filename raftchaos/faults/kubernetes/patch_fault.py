@@ -128,36 +128,13 @@ class PatchFault(CatalogueFault[P], Generic[P]):
         """Return the injections whose resources still have the patched values."""
         return [
             injection_id
-            for injection_id, (change, _) in list(self._injections.items())
-            if await run_blocking(_is_applied, change)
+            for injection_id, (_, step) in list(self._injections.items())
+            if await run_blocking(remote_journal.read_remaining_patch, Kubernetes(in_cluster_url()), step)
         ]
 
     async def forget(self, key: str, target: str) -> None:
         """Discard the state of an injection."""
         self._injections.pop((key, target), None)
-
-
-def _is_applied(change: ResourceChange) -> bool:
-    """Return whether the resource currently has the change's new values. Raises `ApiServerFailed`."""
-    try:
-        resource = Kubernetes(in_cluster_url()).get(change.path)
-    except ApiServerFailed as error:
-        if error.status != HTTP_NOT_FOUND:
-            raise
-        return False
-    return all(
-        _resolve_pointer(resource, pointer) == value
-        for pointer, value in {"/metadata/uid": change.uid, **change.after}.items()
-    )
-
-
-def _resolve_pointer(value: Any, pointer: str) -> Any:
-    """Return the value at a JSON pointer, or None if there is none."""
-    for segment in pointer.split("/")[1:]:
-        value = value[int(segment)] if isinstance(value, list) else value.get(segment)
-        if value is None:
-            return None
-    return value
 
 
 def fetch_pod(server: Kubernetes, pod: Pod) -> Json:

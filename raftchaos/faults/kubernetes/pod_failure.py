@@ -11,7 +11,7 @@ from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod, pod_api_path
 from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE
-from raftchaos.kubernetes import Kubernetes
+from raftchaos.kubernetes import Kubernetes, long_running_containers
 from raftchaos.model.faults.host.pod_failure import FAULT, PodFailureParameters
 
 
@@ -21,14 +21,13 @@ class PodFailure(PatchFault[PodFailureParameters]):
     def plan_changes(
         self, server: Kubernetes, parameters: PodFailureParameters, node: NodeContext
     ) -> Iterator[tuple[str, ResourceChange]]:
-        """For each pod, yield a change that replaces the images of all its containers."""
+        """For each pod, yield a change that replaces the images of all its containers, including sidecars."""
         for pod in node.pods:
             spec = fetch_pod(server, pod)["spec"]
             if spec.get("restartPolicy", "Always") != "Always":
                 raise Refused(f"the pod {pod} would not start again: its restartPolicy is {spec['restartPolicy']}")
             images = {
-                f"/spec/containers/{index}/image": container["image"]
-                for index, container in enumerate(spec["containers"])
+                f"{pointer}/image": container["image"] for pointer, container in long_running_containers(spec).items()
             }
             yield (
                 f"pod:{pod}",

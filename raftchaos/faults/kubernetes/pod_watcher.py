@@ -10,14 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, in_cluster_url, is_pod_ready
+from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
 from raftchaos.model.state.resolved import Pod
 from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
 from raftchaos.threads import DedicatedThread
@@ -103,6 +103,4 @@ def fetch_pod_health(pod: Pod) -> PodHealth:
         if error.status != HTTP_NOT_FOUND:
             raise
         return False, 0
-    status: Mapping[str, list[dict[str, object]]] = resource["status"]
-    restarts = sum(int(str(container["restartCount"])) for container in status.get("containerStatuses", []))
-    return is_pod_ready(resource) and resource["metadata"]["uid"] == pod.uid, restarts
+    return is_pod_ready(resource) and resource["metadata"]["uid"] == pod.uid, count_restarts(resource)

@@ -16,12 +16,13 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from raftchaos.errors import ApiServerFailed, RevertFailed
-from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Kubernetes
+from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, SERVICE_ACCOUNT, Json, Kubernetes
 
 _REQUEST_TIMEOUT_SECONDS: Final = 1.3
-"""The timeout of each request. Both requests of a revert must fit into `limits.REVERT_BUDGET`."""
-_PATCH_TEST_FAILED_STATUS: Final = 422
-"""The HTTP status for a JSON Patch whose `test` operation fails."""
+"""The timeout of each request. The three requests of a usual revert must fit into `limits.REVERT_HANG_TIMEOUT`."""
+_MAX_PATCHES: Final = 2
+"""The patches of one revert: one for all fields, and one for the rest if somebody else has changed some of them."""
+_UID_POINTER: Final = "/metadata/uid"
 _NODE_LABEL: Final = "raftchaos.io/undo"
 """The ConfigMap label that names the node whose peer made the change."""
 INVALID_IMAGE: Final = "NONE-while-raftchaos-has-its-fault-on"
@@ -31,7 +32,7 @@ Valid names are lowercase, so the kubelet rejects this one at once without conta
 """
 _REVERTIBLE_FIELDS: Final = {
     r"/api/v1/nodes/[\w.-]+": "/spec/unschedulable",
-    r"/api/v1/namespaces/[\w-]+/pods/[\w.-]+": r"/spec/containers/\d+/image",
+    r"/api/v1/namespaces/[\w-]+/pods/[\w.-]+": r"/spec/(containers|initContainers)/\d+/image",
     r"/apis/apps/v1/namespaces/[\w-]+/(deployments|replicasets|statefulsets)/[\w.-]+/scale": "/spec/replicas",
 }
 """The fields that a record may change: each pattern for a resource's path maps to a pattern for a JSON pointer.
@@ -48,10 +49,12 @@ def store_undo_step(step: dict[str, Any], node: str) -> None:
 
 
 def revert(step: dict[str, Any]) -> dict[str, int]:
-    """Execute an undo step: apply its JSON Patch (RFC 6902), and then delete its ConfigMap.
+    """Execute an undo step: apply its JSON Patch (RFC 6902), read the resource back, and delete the step's ConfigMap.
 
-    The patch applies only if the resource still has the same UID and the values that the fault set. A resource that was
-    deleted or modified after the injection counts as reverted.
+    The revert is done when the resource no longer has any value that the fault set. A field that somebody else has
+    changed since the injection is left alone, and a deleted resource counts as reverted. The response to the patch
+    proves neither: an admission policy denies a patch with the same status 422 as a failed `test` operation, and a
+    mutating webhook can discard a change that the API server then reports as successful.
 
     Returns:
         The fault's counters. Both `changed` and `touched` are the number of restored resources.
@@ -60,22 +63,79 @@ def revert(step: dict[str, Any]) -> dict[str, int]:
         RevertFailed: If the step must be retried.
     """
     server = Kubernetes(str(step["server"]), timeout=_REQUEST_TIMEOUT_SECONDS)
-    counters = {"changed": 1, "touched": 1}
-    try:
-        server.request("PATCH", str(step["path"]), step["patch"], JSON_PATCH)
-    except ApiServerFailed as error:
-        # A 404 alone does not prove a deletion, because an API server that is starting up also returns 404. Only the
-        # response for a deleted resource contains the resource's name.
-        is_deleted = error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error)
-        if error.status != _PATCH_TEST_FAILED_STATUS and not is_deleted:
-            raise RevertFailed(f"{step['path']} cannot be restored: {error}") from None
-        counters = {}
+    counters = {}
+    patch = step["patch"]
+    for _ in range(_MAX_PATCHES):
+        try:
+            server.request("PATCH", str(step["path"]), patch, JSON_PATCH)
+        except ApiServerFailed as error:
+            reason = str(error)
+        else:
+            reason = "the API server accepted the change, but the resource still has the fault's values"
+            counters = {"changed": 1, "touched": 1}
+        try:
+            remaining_patch = read_remaining_patch(server, step)
+        except ApiServerFailed as error:
+            raise RevertFailed(f"{step['path']} cannot be read back: {error}") from None
+        if remaining_patch in ([], patch):
+            break
+        patch = remaining_patch
+    if remaining_patch:
+        raise RevertFailed(f"{step['path']} cannot be restored: {reason}")
     try:
         server.request("DELETE", f"{_config_maps_path()}/{step['note']}")
     except ApiServerFailed as error:
         if error.status != HTTP_NOT_FOUND:
             raise RevertFailed(f"the ConfigMap {step['note']} cannot be deleted: {error}") from None
     return counters
+
+
+def read_remaining_patch(server: Kubernetes, step: dict[str, Any]) -> list[Json]:
+    """Read an undo step's resource, and return the patch that restores the fields that still have the fault's values.
+
+    The patch is empty if there are no such fields, or if the resource was deleted or replaced. Raises
+    `ApiServerFailed`.
+    """
+    try:
+        resource = server.get(str(step["path"]))
+    except ApiServerFailed as error:
+        # A 404 alone does not prove a deletion, because an API server that is starting up also returns 404. Only the
+        # response for a deleted resource contains the resource's name.
+        if error.status == HTTP_NOT_FOUND and f'"{step["name"]}" not found' in str(error):
+            return []
+        raise
+    tested_values = {operation["path"]: operation["value"] for operation in step["patch"] if operation["op"] == "test"}
+    if _resolve_pointer(resource, _UID_POINTER) != tested_values.get(_UID_POINTER):
+        return []
+    changes = [
+        operation
+        for operation in step["patch"]
+        if operation["op"] != "test"
+        and _is_injected_value(_resolve_pointer(resource, operation["path"]), tested_values[operation["path"]])
+    ]
+    if not changes:
+        return []
+    pointers = [_UID_POINTER, *(operation["path"] for operation in changes)]
+    tests = [{"op": "test", "path": pointer, "value": _resolve_pointer(resource, pointer)} for pointer in pointers]
+    return tests + changes
+
+
+def _is_injected_value(current: object, injected: object) -> bool:
+    """Return whether a field still has the value that a fault gave it."""
+    if injected == INVALID_IMAGE:
+        # Mutating webhooks commonly put the address of a registry mirror in front of every image name.
+        return INVALID_IMAGE in str(current)
+    return current == injected
+
+
+def _resolve_pointer(value: Any, pointer: str) -> Any:
+    """Return the value at a JSON pointer, or None if there is none."""
+    try:
+        for segment in pointer.split("/")[1:]:
+            value = value[int(segment)] if isinstance(value, list) else value[segment]
+    except LookupError:
+        return None
+    return value
 
 
 def revert_for_lost_nodes(server: Kubernetes, is_lost: Callable[[str], bool]) -> dict[str, str]:

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos.clock import SystemClock
-from raftchaos.errors import ApiServerFailed
+from raftchaos.errors import ApiServerFailed, RevertFailed
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.journal.plan import UndoPass
 from raftchaos.faults.journal.records import UndoRecord
-from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_kill, remote_journal
+from raftchaos.faults.kubernetes import node_cordon, node_drain, pod_failure, pod_kill, remote_journal
 from raftchaos.faults.kubernetes.pod_watcher import fetch_pod_health
 from raftchaos.kubernetes import Json, Kubernetes, error_from_response
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
@@ -149,13 +149,58 @@ def test_the_remote_undo_record_is_kept_until_the_change_is_reverted(server: Fak
             raise ApiServerFailed("no answer in time")
 
     server.before = fail_patches
+    server.responses["GET worker"] = {**NODE, "spec": {"unschedulable": True}}
     with UndoPass() as undo_pass:
         _, problem = undo_pass.undo(record)
         assert "no answer in time" in problem
         assert not [request for request in server.requests if request.startswith("DELETE")]
-        server.before = lambda *_: None
+        server.before = lambda *_: server.responses.update({"GET worker": NODE})
         assert undo_pass.undo(record) == (({"touched": 1, "changed": 1},), "")
     assert [request for request in server.requests if request.startswith("DELETE")]
+
+
+@pytest.mark.parametrize("status", [200, 403, 422])
+def test_a_revert_fails_while_the_resource_has_the_values_of_the_fault(
+    server: FakeApiServer, host: Host, status: int
+) -> None:
+    fault = node_cordon.make(host)
+    (target,) = fault.resolve(fault.decode({}), NodeContext("node-1", ()))
+    (step,) = fault.undo_steps("run#0", target)
+
+    def answer_patches(method: str, _: str) -> None:
+        if method == "PATCH" and status != 200:
+            raise error_from_response(status, b"")
+
+    server.before = answer_patches
+    server.responses["GET worker"] = {**NODE, "spec": {"unschedulable": True}}
+    with pytest.raises(RevertFailed, match="cannot be restored"):
+        remote_journal.revert(step)
+    assert not server.requests[f"DELETE {step['note']}"]
+
+    server.responses["GET worker"] = NODE  # Somebody uncordons the node by hand.
+    remote_journal.revert(step)
+    assert server.requests[f"DELETE {step['note']}"] == 1
+
+
+def test_only_the_images_that_are_still_invalid_are_restored(server: FakeApiServer, host: Host) -> None:
+    containers = [{"image": "app:1"}, {"image": "logs:1"}]
+    init_containers = [{"image": "migrate:1"}, {"image": "mesh:1", "restartPolicy": "Always"}]
+    server.responses["GET web-0"] = {**PODS[0], "spec": {"containers": containers, "initContainers": init_containers}}
+    fault = pod_failure.make(host)
+    node = NodeContext("node-1", (), pods=(Pod("shop", "web-0", "uid-0", "app", "node-1"),))
+    (target,) = fault.resolve(fault.decode({}), node)
+    (step,) = fault.undo_steps("run#0", target)
+    containers[0]["image"] = "app:2"
+    containers[1]["image"] = f"mirror.example/{remote_journal.INVALID_IMAGE}"
+    init_containers[1]["image"] = remote_journal.INVALID_IMAGE
+
+    patch = remote_journal.read_remaining_patch(Kubernetes(""), step)
+
+    assert {operation["path"]: operation["value"] for operation in patch if operation["op"] == "add"} == {
+        "/spec/containers/1/image": "logs:1",
+        "/spec/initContainers/1/image": "mesh:1",
+    }
+    assert remote_journal.parse_undo_step({"data": {"step": json.dumps(step)}})
 
 
 async def test_each_deleted_pod_counts_once(server: FakeApiServer, host: Host) -> None:

@@ -97,6 +97,24 @@ def test_ports_are_resolved_by_name_or_number() -> None:
     assert (ports(), ports("http"), ports(7000), ports("grpc")) == ((8080, 9090), (8080,), (7000,), ())
 
 
+def test_a_native_sidecar_is_a_container_with_ports_and_other_init_containers_are_not() -> None:
+    manifest = pod("a")
+    manifest["spec"]["initContainers"] = [
+        {"name": "migrate", "ports": [{"containerPort": 9000}]},
+        {"name": "mesh", "restartPolicy": "Always", "ports": [{"containerPort": 8080, "name": "http"}]},
+    ]
+
+    def choose(container: str, *ports: str) -> tuple[str, tuple[int, ...]]:
+        rule = PodRule("shop", {"app": "web"}, container=container)
+        (chosen,) = choose_pods(rule, CONSENTING_NAMESPACE, [manifest], ports, 7, PEERS)
+        return chosen.container, chosen.ports
+
+    assert choose("") == ("web", (8080,))
+    assert choose("mesh", "http") == ("mesh", (8080,))
+    with pytest.raises(Refused, match="its containers are web, proxy, mesh"):
+        choose("migrate")
+
+
 def test_the_kubelet_probes_of_the_chosen_ports_are_included() -> None:
     manifest = pod("a")
     web, proxy = manifest["spec"]["containers"]
@@ -107,7 +125,9 @@ def test_the_kubelet_probes_of_the_chosen_ports_are_included() -> None:
     proxy["livenessProbe"] = {"httpGet": {"path": "ok?a=1", "port": 8080, "scheme": "HTTPS", "httpHeaders": agent}}
     proxy["readinessProbe"] = {"grpc": {"port": 9000, "service": ""}}
     proxy["startupProbe"] = {"tcpSocket": {"port": 9000}}
-    manifest["spec"]["initContainers"] = [{"name": "sidecar", "livenessProbe": {"tcpSocket": {"port": 1234}}}]
+    manifest["spec"]["initContainers"] = [
+        {"name": "sidecar", "restartPolicy": "Always", "livenessProbe": {"tcpSocket": {"port": 1234}}}
+    ]
     manifest["spec"]["containers"].append(
         {"name": "other", "livenessProbe": {"httpGet": {"path": "/", "port": 8080, "host": "192.0.2.1"}}}
     )

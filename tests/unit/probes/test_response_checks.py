@@ -228,6 +228,16 @@ def test_a_pod_that_is_being_deleted_is_not_ready() -> None:
     assert prober.check_pods([terminating]) == CountOutOfRange("readyPods", 0, minimum=1)
 
 
+def test_the_restarts_of_a_native_sidecar_count() -> None:
+    prober = KubernetesProber(
+        KubernetesParameters(), KubernetesExpected(restarts_at_most=0), DirectAccess(ProbePolicy())
+    )
+    manifest = pod("a")
+    assert prober.check_pods([manifest]) is None
+    manifest["status"]["initContainerStatuses"] = [{"restartCount": 2}]
+    assert prober.check_pods([manifest]) == CountOutOfRange("restarts", 2, maximum=0)
+
+
 def test_ready_pods_and_their_restarts_since_the_first_check() -> None:
     expect = KubernetesExpected(ready_at_least=2, restarts_at_most=1)
     prober = KubernetesProber(KubernetesParameters(selector={"app": "web"}), expect, DirectAccess(ProbePolicy()))
