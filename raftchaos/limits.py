@@ -287,6 +287,8 @@ MAX_PROXY_CONNECTIONS: Final = 4_096
 """The maximum number of connections of each proxy."""
 PROXY_BUFFER_BYTES: Final = 256 * 1024
 """Reading pauses when this much is buffered for one direction of a connection."""
+PROXY_WORK_BUDGET_SECONDS: Final = 0.001
+"""After the data of one socket has taken this long to process, all other connections get a turn."""
 SPLICE_TRIGGER_BYTES: Final = 128 * 1024
 """A single read of this size indicates a bulk transfer, which the kernel may then move with splice(2)."""
 MIN_SPLICE_BYTES: Final = 1024 * 1024

@@ -56,9 +56,7 @@ from raftchaos.proxy.tls.pinning import TlsClientKey
 # These bits are reasons to pause reading from a socket. The endpoints and the splicer use the other bits.
 _PAUSED_BY_ENGINE = 2  # The engine has returned a Pause command.
 _PAUSED_WHILE_CONNECTING = 4  # The service is not connected yet.
-_PAUSED_FOR_FAIRNESS = 16  # Faults can be slow to process a large read, so other connections get a turn.
 
-_LARGE_READ_BYTES = 64 * 1024
 _HTTP2_PREFACE_START = b"PRI"  # The HTTP/2 preface starts with these bytes, and no HTTP/1.1 request does.
 
 
@@ -173,18 +171,16 @@ class ProxyConnection:
         else:
             self._process_early_data()
             for endpoint, opposite in zip(self._endpoints, self._endpoints[::-1], strict=True):
-                endpoint.write_to_opposite = None if opposite.transport is None else opposite.transport.write
+                sink = opposite.transport
+                endpoint.write_to_opposite = None if sink is None or sink.is_closing() else sink.write
             self._fast_path.refresh()
 
     def _process_early_data(self) -> None:
         """Process the data that the client sent before the service was connected, and resume reading."""
         early_data = self._early_data
         self._early_data = []
-        for data in early_data:
-            if data:
-                self.on_data(UPSTREAM, data, self._owner.now())
-            else:
-                self.on_eof(UPSTREAM)
+        if early_data:
+            self._endpoints[UPSTREAM].report_again(early_data)
         self._endpoints[UPSTREAM].resume(_PAUSED_WHILE_CONNECTING)
 
     def on_data(self, direction: int, data: bytes, now: float) -> None:
@@ -208,22 +204,23 @@ class ProxyConnection:
             self._stats.bytes_down += len(data)
         # Without faults, the engine only parses the data (`track`), and the data is forwarded unchanged.
         if transport is not None and engine.is_passive and engine.track(direction, data, now):
-            if len(data) < limits.SPLICE_TRIGGER_BYTES or not self._try_splice(direction, data):
+            is_spliced = len(data) >= limits.SPLICE_TRIGGER_BYTES and self._try_splice(direction, data)
+            if not (is_spliced or transport.is_closing()):
                 transport.write(data)
             self._fast_path.refresh()
             return
         self._stats.unsent_bytes[direction] += len(data)
         self.execute(engine.on_data(direction, data, now))
-        # Without this pause, the event loop would keep reading this socket for as long as it has data.
-        if len(data) >= _LARGE_READ_BYTES:
-            self._endpoints[direction].pause(_PAUSED_FOR_FAIRNESS)
-            asyncio.get_running_loop().call_soon(self._endpoints[direction].resume, _PAUSED_FOR_FAIRNESS)
         if (
             direction == UPSTREAM
             and self._endpoints[DOWNSTREAM].pause_reasons & PAUSED_BY_WRITE_BUFFER
             and engine.may_respond
         ):
             self._endpoints[UPSTREAM].pause(PAUSED_BY_UNREAD_RESPONSES)
+
+    def skippable_bytes(self, direction: int) -> int:
+        """Return how many of the next bytes of `direction` need no inspection. A negative result means none."""
+        return self.engine.spliceable_bytes(direction)
 
     def on_eof(self, direction: int) -> None:
         """Handle the end of the stream from the source of `direction`."""
@@ -268,7 +265,6 @@ class ProxyConnection:
     def on_disconnected(self, direction: int) -> None:
         """Handle a socket that has closed, either on the engine's command or because of an error."""
         self._fast_path.catch_up()
-        self._endpoints[1 - direction].write_to_opposite = None
         if direction == UPSTREAM:
             self._on_client_leaving()
         if self.engine.is_ended:

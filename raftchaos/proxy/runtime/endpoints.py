@@ -2,7 +2,8 @@
 
 An endpoint first offers its data to the *fast path*, a shortcut for small messages that no fault affects. If the fast
 path accepts the data, the endpoint writes it directly to the opposite socket. All other data and events are reported to
-the connection, which implements `EndpointHandler`.
+the connection, which implements `EndpointHandler`. Large reads are reported in slices, under a budget of time for each
+iteration of the event loop (`raftchaos.proxy.runtime.work_budget`). Later events wait behind them.
 
 A *direction* is one of the two data streams: from the client to the service, or the reverse. Each endpoint reads one
 direction.
@@ -14,22 +15,29 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import os
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final, Protocol, cast
 
 from raftchaos import limits
 from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
+from raftchaos.proxy.runtime.work_budget import MIN_SLICE_BYTES, SocketEvent, WorkBudget
 from raftchaos.subprocesses.sandbox import SANDBOX_UID
 
 PAUSED_BY_WRITE_BUFFER: Final = 1
 """The pause reason for a full write buffer at the opposite socket."""
 PAUSED_BY_UNREAD_RESPONSES: Final = 8
 """The pause reason for a client that keeps sending requests without reading the responses that a fault generates."""
+PAUSED_FOR_FAIRNESS: Final = 16
+"""The pause reason for a work budget that is used up, so that other connections get a turn."""
 LINGER_RESET: Final = struct.pack("ii", 1, 0)
 """The SO_LINGER value that makes closing a socket send a TCP reset."""
+
+log = logging.getLogger("raftchaos.proxy")
 
 
 class EndpointHandler(Protocol):
@@ -59,16 +67,26 @@ class EndpointHandler(Protocol):
         """Handle a closed socket."""
         ...
 
+    def skippable_bytes(self, direction: int) -> int:
+        """Return how many of the next bytes need no inspection. A negative result means none."""
+        ...
+
+    def abort(self) -> None:
+        """Close both sockets immediately."""
+        ...
+
 
 class SocketEndpoint(asyncio.Protocol):
     """The asyncio protocol of one of the two sockets of a connection."""
 
     __slots__ = (
+        "_budget",
         "_direction",
         "_handler",
         "_now",
         "_on_read",
         "_try_fast_path",
+        "backlog",
         "opposite",
         "pause_reasons",
         "transport",
@@ -97,6 +115,9 @@ class SocketEndpoint(asyncio.Protocol):
         self._try_fast_path = try_fast_path
         self._on_read = on_read
         self._now = now
+        self._budget: WorkBudget | None = None  # It is created when it is first needed.
+        self.backlog: Sequence[SocketEvent] = ()
+        """The events that are waiting for the work budget."""
         self.opposite = self
         """The other endpoint of the connection. The connection sets it after creating both."""
         self.pause_reasons = 0
@@ -128,24 +149,35 @@ class SocketEndpoint(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         write = self.write_to_opposite
         now = self._now()
-        if write is not None and self._try_fast_path(data, now):
+        if self.backlog:
+            self._enqueue(data)
+        elif write is not None and self._try_fast_path(data, now):
             write(data)
-        else:
+        elif len(data) <= MIN_SLICE_BYTES:
             self._handler.on_data(self._direction, data, now)
+        else:
+            self._enqueue(data)
         self._on_read(now)  # This comes last, so that it does not delay the data.
 
     def eof_received(self) -> bool:
-        self._handler.on_eof(self._direction)
+        self._after_backlog(self._report_eof)
         # Returning True keeps the socket half-open, which TLS does not support.
         return self.transport is not None and is_raw_transport(self.transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self.opposite.write_to_opposite = None
         try:
             if not self._handler.is_ended:
                 self._read_remaining()
         finally:
-            self.transport = None
-            self._handler.on_disconnected(self._direction)
+            self._after_backlog(self._report_disconnection)
+
+    def _report_eof(self) -> None:
+        self._handler.on_eof(self._direction)
+
+    def _report_disconnection(self) -> None:
+        self.transport = None
+        self._handler.on_disconnected(self._direction)
 
     def _read_remaining(self) -> None:
         """Read the data left in a broken socket. After a failed write, received data may still be unread."""
@@ -154,6 +186,52 @@ class SocketEndpoint(asyncio.Protocol):
         with contextlib.suppress(OSError):
             while data := os.read(self.transport.get_extra_info("socket").fileno(), limits.PROXY_BUFFER_BYTES):
                 self.data_received(data)
+
+    # ---- The work budget
+
+    def report_again(self, reads: Sequence[bytes]) -> None:
+        """Report reads that the handler has had to postpone, before any later events. Empty data stands for EOF."""
+        self._work_budget().put_back([data or self._report_eof for data in reads])
+        self._process_backlog()
+
+    def _after_backlog(self, report_event: Callable[[], None]) -> None:
+        if self.backlog:
+            self._enqueue(report_event)
+        else:
+            report_event()
+
+    def _enqueue(self, event: SocketEvent) -> None:
+        self._work_budget().backlog.append(event)
+        self._process_backlog()
+
+    def _work_budget(self) -> WorkBudget:
+        if self._budget is None:
+            skippable_bytes = partial(self._handler.skippable_bytes, self._direction)
+            self._budget = WorkBudget(self._report_slice, skippable_bytes, self._now)
+            self.backlog = self._budget.backlog
+        return self._budget
+
+    def _report_slice(self, data: bytes, now: float) -> None:
+        if not self._handler.is_ended:
+            self._handler.on_data(self._direction, data, now)
+
+    def _process_backlog(self, *, is_new_iteration: bool = False) -> None:
+        """Process events until the budget is used up, and then continue in the next iteration of the event loop."""
+        if self.pause_reasons & PAUSED_FOR_FAIRNESS and not is_new_iteration:
+            return
+        try:
+            has_budget_left = self._work_budget().process()
+        except Exception:  # The backlog must still be drained, because it may end with the disconnection.
+            log.exception("closing a connection after an error while processing its traffic")
+            self._handler.abort()
+            has_budget_left = False
+        if has_budget_left:
+            self.resume(PAUSED_FOR_FAIRNESS)
+        else:
+            self.pause(PAUSED_FOR_FAIRNESS)
+            asyncio.get_running_loop().call_soon(partial(self._process_backlog, is_new_iteration=True))
+
+    # ---- Backpressure
 
     def pause_writing(self) -> None:
         self.opposite.pause(PAUSED_BY_WRITE_BUFFER)

@@ -22,7 +22,7 @@ from typing import Final, Protocol
 from raftchaos import limits
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
-from raftchaos.proxy.runtime.endpoints import SocketEndpoint, is_raw_transport
+from raftchaos.proxy.runtime.endpoints import PAUSED_FOR_FAIRNESS, SocketEndpoint, is_raw_transport
 from raftchaos.proxy.stats.counters import ProxyCounters
 
 _PIPE_BYTES: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
@@ -213,11 +213,15 @@ class ConnectionSplicer:
     def try_splice(self, direction: int, data: bytes) -> bool:
         """Start splicing with `data` if that is possible and worthwhile, and return whether it started.
 
-        Splicing cannot start while earlier data is waiting in the write buffer, because that data must be sent first.
+        Splicing cannot start while earlier data is waiting in the write buffer or later data in the source's backlog,
+        because the splice would overtake that data.
         """
-        source = self._endpoints[direction].transport
+        endpoint = self._endpoints[direction]
+        source = endpoint.transport
         sink = self._endpoints[1 - direction].transport
-        if source is None or sink is None or self._endpoints[direction].pause_reasons or sink.get_write_buffer_size():
+        if source is None or sink is None or source.is_closing() or sink.is_closing():
+            return False
+        if endpoint.backlog or endpoint.pause_reasons & ~PAUSED_FOR_FAIRNESS or sink.get_write_buffer_size():
             return False
         if self.spliceable_bytes(direction) < limits.MIN_SPLICE_BYTES or not (
             is_raw_transport(source) and is_raw_transport(sink)
