@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import shutil
 import ssl
@@ -30,6 +31,7 @@ from raftchaos.subprocesses.local_peer import free_port
 
 LATENCY = "latency"
 BANDWIDTH = "bandwidth"
+_TOXIPROXY_ATTRIBUTES = {"latencyMs": "latency", "kilobytesPerSecond": "rate"}
 _HAPROXY = """global
   maxconn 5000
 defaults
@@ -46,8 +48,8 @@ listen bench
 class FaultInjector(Protocol):
     """The interface for injecting a fault into a route."""
 
-    async def inject(self, fault: str, amount: float) -> None:
-        """Apply `latency` in milliseconds, or `bandwidth` in kilobytes a second, to the service's responses."""
+    async def inject(self, fault: str, parameters: dict[str, Any]) -> None:
+        """Inject a fault with raftchaos's parameters. Toxiproxy supports only `latency` and `bandwidth`."""
         ...
 
     async def revert(self, fault: str) -> None:
@@ -83,11 +85,10 @@ class _RaftchaosInjector:
         self._process = process
         self._clock = SystemClock()
 
-    async def inject(self, fault: str, amount: float) -> None:
-        name = {LATENCY: "latencyMs", BANDWIDTH: "kilobytesPerSecond"}[fault]
+    async def inject(self, fault: str, parameters: dict[str, Any]) -> None:
         # The key of a finished run cannot be reused.
-        self._run = f"bench-{fault}-{amount}-{self._clock.boot()}"
-        await self._process.inject(FaultSpec(self._run, fault, "bench", {name: amount}, 1, self._clock.boot() + 300))
+        self._run = f"bench-{fault}-{self._clock.boot()}"
+        await self._process.inject(FaultSpec(self._run, fault, "bench", parameters, 1, self._clock.boot() + 300))
 
     async def revert(self, fault: str) -> None:
         await self._process.revert(self._run)
@@ -98,8 +99,8 @@ class _ToxiproxyInjector:
         self._session = session
         self._toxics = f"{url}/proxies/bench/toxics"
 
-    async def inject(self, fault: str, amount: float) -> None:
-        attributes = {LATENCY: {"latency": int(amount)}, BANDWIDTH: {"rate": int(amount)}}[fault]
+    async def inject(self, fault: str, parameters: dict[str, Any]) -> None:
+        attributes = {_TOXIPROXY_ATTRIBUTES[name]: int(amount) for name, amount in parameters.items()}
         toxic = {"name": fault, "type": fault, "stream": "downstream", "attributes": attributes}
         await _request(self._session, "POST", self._toxics, toxic)
 
@@ -151,30 +152,37 @@ class _CheckoutInjector:
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
 
-    async def inject(self, fault: str, amount: float) -> None:
-        await self._send_command(f"inject {fault} {amount}")
+    async def inject(self, fault: str, parameters: dict[str, Any]) -> None:
+        await self._send_command(json.dumps([fault, parameters]))
 
     async def revert(self, fault: str) -> None:
-        await self._send_command(f"revert {fault} 0")
+        await self._send_command(json.dumps([fault, None]))
 
     async def _send_command(self, line: str) -> None:
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._process.stdin.write(f"{line}\n".encode())
         async with asyncio.timeout(10):
-            await self._process.stdout.readline()
+            if not await self._process.stdout.readline():
+                raise SystemExit(f"the other checkout could not carry out {line}")
 
 
+# The program uses only names that this module has in earlier commits too.
 _CHECKOUT_PROGRAM = """
-import asyncio, sys
-from benchmarks.proxies import ours
+import asyncio, json, sys
+from benchmarks.proxies import FaultSpec, SystemClock, ours
 
 async def main():
     async with ours(int(sys.argv[1])) as way:
         print(way.port, way.process.pid, flush=True)
         while line := await asyncio.to_thread(sys.stdin.readline):
-            act, fault, amount = line.split()
-            await (way.breaker.inject(fault, float(amount)) if act == "inject" else way.breaker.revert(fault))
+            fault, parameters = json.loads(line)
+            if parameters is None:
+                await way.breaker._process.revert(key)
+            else:
+                now = SystemClock().boot()
+                key = f"bench-{now}"
+                await way.breaker._process.inject(FaultSpec(key, fault, "bench", parameters, 1, now + 300))
             print("done", flush=True)
 
 asyncio.run(main())

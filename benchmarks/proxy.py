@@ -15,6 +15,7 @@ run takes eight minutes; `--only` selects measurements by words in their names.
 - `times` divides raftchaos's figure by another route's in the same round.
 - Injected latency is measured on 256 connections with 2000 requests a second in total, few enough that none waits for a
   CPU. The error is the excess over the injected latency plus a normal round trip.
+- `full path` is traffic that no fast path takes: HTTP in parts, and requests that a fault answers with an error.
 - `followed` is the cost of the Redis and Kafka protocol filters.
 
 Finally, three real peers are monitored while 1000 connections send requests through the leader's proxy.
@@ -31,7 +32,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import uvloop
 
@@ -47,6 +48,9 @@ from benchmarks.traffic import (
     ECHO,
     PLAIN_REQUEST,
     PLAIN_RESPONSE,
+    POSTGRESQL_STARTUP,
+    POSTGRESQL_UPDATE,
+    REDIS_SET,
     REQUEST,
     REQUEST_IN_PARTS,
     REQUEST_WITH_ID,
@@ -55,8 +59,10 @@ from benchmarks.traffic import (
     RESPONSE_WITH_ID,
     bulk,
     close,
+    fetch_answer,
     load,
     open_clients,
+    postgresql_message,
     serve,
 )
 
@@ -68,6 +74,30 @@ BANDWIDTHS = (100, 1000, 10_000)  # kB/s
 RAFT_SECONDS = 15.0
 HIGH_PRIORITY = -20
 FOLLOWED = "followed"
+
+
+class Refusal(NamedTuple):
+    """A request that a fault answers with an error."""
+
+    fault: str
+    parameters: dict[str, Any]
+    request: bytes
+    error: bytes
+    """A part of the error."""
+    greeting: bytes = b""
+
+
+REFUSALS = (
+    Refusal("http_error", {"statusCode": 503, "match": {"path": ["/item/*"]}}, REQUEST_WITH_ID, b" 503 "),
+    Refusal("redis_error", {"error": "readonly"}, REDIS_SET, b"-READONLY"),
+    Refusal(
+        "postgresql_error",
+        {"error": "serialization_failure"},
+        postgresql_message(b"Q", POSTGRESQL_UPDATE),
+        b"C40001",
+        POSTGRESQL_STARTUP,
+    ),
+)
 Figures = dict[str, float]
 Measurements = dict[str, tuple[list[Route], Callable[[Route], Awaitable[Figures]]]]
 """The routes and the measuring function of each measurement, by name."""
@@ -75,10 +105,14 @@ Results = dict[str, dict[str, list[Figures]]]
 """The figures of each round, by measurement and route."""
 
 
-async def round_trips(route: Route, message: bytes, answer: bytes, count: int, seconds: float) -> Figures:
+async def round_trips(
+    route: Route, message: bytes, answer: bytes, count: int, seconds: float, greeting: bytes = b""
+) -> Figures:
     """Return the round trips per second, and their p50, p99 and proxy CPU time in microseconds."""
     size = len(answer.replace(CUT, b""))
-    times, cpu_seconds = await load(route.port, count, seconds, message, size, cpu=route.cpu, tls=route.tls)
+    times, cpu_seconds = await load(
+        route.port, count, seconds, message, size, cpu=route.cpu, tls=route.tls, greeting=greeting
+    )
     ordered = sorted(times)
     figures = {
         "per_second": round(len(times) / seconds),
@@ -89,13 +123,25 @@ async def round_trips(route: Route, message: bytes, answer: bytes, count: int, s
 
 
 async def round_trips_under_fault(
-    route: Route, fault: tuple[str, int], kind: tuple[bytes, bytes, int], seconds: float
+    route: Route, fault: tuple[str, dict[str, Any]], kind: tuple[bytes, bytes, int], seconds: float
 ) -> Figures:
     """Measure round trips while a fault is active."""
     assert route.breaker is not None
     await route.breaker.inject(*fault)
     figures = await round_trips(route, *kind, seconds)
     await route.breaker.revert(fault[0])
+    return figures
+
+
+async def refused_round_trips(route: Route, refusal: Refusal, seconds: float) -> Figures:
+    """Measure round trips on 16 connections. Raises SystemExit if the fault does not produce its error."""
+    assert route.breaker is not None
+    await route.breaker.inject(refusal.fault, refusal.parameters)
+    answer = await fetch_answer(route.port, refusal.greeting, refusal.request)
+    if refusal.error not in answer:
+        raise SystemExit(f"{route.name} answered {answer!r} under {refusal.fault}, expected {refusal.error!r} in it")
+    figures = await round_trips(route, refusal.request, answer, 16, seconds, refusal.greeting)
+    await route.breaker.revert(refusal.fault)
     return figures
 
 
@@ -124,7 +170,7 @@ async def latency_of(route: Route, milliseconds: float, seconds: float) -> Figur
     assert route.breaker is not None
     plain, _ = await load(route.port, 1, 0.3, REQUEST, len(RESPONSE))
     cycle = max(DELAYED_CONNECTIONS / DELAYED_REQUEST_RATE, milliseconds / 1000)
-    await route.breaker.inject(LATENCY, milliseconds)
+    await route.breaker.inject(LATENCY, {"latencyMs": milliseconds})
     delayed, _ = await load(
         route.port,
         DELAYED_CONNECTIONS,
@@ -146,7 +192,7 @@ async def latency_of(route: Route, milliseconds: float, seconds: float) -> Figur
 async def bandwidth_of(route: Route, kilobytes: float, seconds: float) -> Figures:
     """Return the error of a bandwidth limit, in percent."""
     assert route.breaker is not None
-    await route.breaker.inject(BANDWIDTH, kilobytes)
+    await route.breaker.inject(BANDWIDTH, {"kilobytesPerSecond": kilobytes})
     rate, _ = await bulk(route.port, max(2.0, seconds), warm_up=0.5)
     await route.breaker.revert(BANDWIDTH)
     return {"error_percent": round((rate / (kilobytes * 1000) - 1) * 100, 2) + 0.0}
@@ -167,7 +213,7 @@ def measurements(routes: list[Route], seconds: float) -> Measurements:
     ids = (REQUEST_WITH_ID, RESPONSE_WITH_ID)
     kinds = {f"HTTP, {count} connections": (REQUEST, RESPONSE, count) for count in CONNECTIONS}
     kinds |= {f"HTTP with ids, {count} connections": (*ids, count) for count in (16, 256)}
-    kinds["HTTP with ids in parts, 16 connections"] = (REQUEST_IN_PARTS, RESPONSE_IN_PARTS, 16)
+    kinds["full path: HTTP with ids in parts, 16 connections"] = (REQUEST_IN_PARTS, RESPONSE_IN_PARTS, 16)
     kinds |= {f"bytes, {count} connections": (PLAIN_REQUEST, PLAIN_RESPONSE, count) for count in (16, 256)}
     kinds["64 bytes, 1 connection"] = (ECHO, ECHO, 1)
     # Memory is measured first, while the processes are fresh.
@@ -178,12 +224,16 @@ def measurements(routes: list[Route], seconds: float) -> Measurements:
         by_name[name] = (routes, lambda route, kind=kind: round_trips(route, *kind, seconds))
     for count in (16, 256):
         for name, fault, messages in (
-            ("HTTP with ids under a latency of 1 ms", (LATENCY, 1), ids),
-            ("HTTP with ids under a limit of 100 kB/s", (BANDWIDTH, 100), ids),
-            ("bytes under a latency of 1 ms", (LATENCY, 1), (PLAIN_REQUEST, PLAIN_RESPONSE)),
+            ("HTTP with ids under a latency of 1 ms", (LATENCY, {"latencyMs": 1}), ids),
+            ("HTTP with ids under a limit of 100 kB/s", (BANDWIDTH, {"kilobytesPerSecond": 100}), ids),
+            ("bytes under a latency of 1 ms", (LATENCY, {"latencyMs": 1}), (PLAIN_REQUEST, PLAIN_RESPONSE)),
         ):
             measure = partial(round_trips_under_fault, fault=fault, kind=(*messages, count), seconds=seconds)
             by_name[f"{name}, {count} connections"] = (breakable, measure)
+    own_routes = [route for route in breakable if route.name != "toxiproxy"]
+    for refusal in REFUSALS:
+        measure = partial(refused_round_trips, refusal=refusal, seconds=seconds)
+        by_name[f"full path: {refusal.fault}, 16 connections"] = (own_routes, measure)
     by_name["bulk"] = (routes, lambda route: bulk_of(route, seconds))
     for milliseconds in LATENCIES:
         name = f"latency of {milliseconds} ms"

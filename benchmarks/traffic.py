@@ -24,6 +24,10 @@ REQUEST_IN_PARTS = REQUEST_WITH_ID.replace(b"GET", b"POST", 1)[:-2] + b"Content-
 RESPONSE_IN_PARTS = RESPONSE_WITH_ID.replace(BODY, CUT + BODY)
 PLAIN_REQUEST = b"\x00" + REQUEST[1:]
 PLAIN_RESPONSE = b"\x00" + RESPONSE[1:]
+REDIS_SET = b"*3\r\n$3\r\nSET\r\n$7\r\ncart:17\r\n$5\r\napple\r\n"
+POSTGRESQL_STARTUP = b"\0\0\0\x13\0\3\0\0user\0shop\0\0"
+POSTGRESQL_READY = b"Z\0\0\0\5I"
+POSTGRESQL_UPDATE = b"UPDATE carts SET total = total + 5 WHERE name = '%s'\0" % ID
 ECHO = b"E" * 64
 BULK = b"B" * (256 * 1024)
 _CONCURRENT_CONNECTS = 64
@@ -36,6 +40,22 @@ def with_unique_id(message: bytes) -> bytes:
     return message.replace(ID, b"%032x" % next(_numbers)) if ID in message else message
 
 
+def postgresql_message(kind: bytes, body: bytes) -> bytes:
+    """Return a message of PostgreSQL's protocol."""
+    return kind + (4 + len(body)).to_bytes(4) + body
+
+
+def postgresql_response(data: bytes) -> bytes:
+    """Answer the startup message or an UPDATE. Any other query gets a syntax error that quotes it."""
+    if data == POSTGRESQL_STARTUP:
+        message = postgresql_message(b"R", bytes(4))
+    elif data[5:11] == b"UPDATE":
+        message = postgresql_message(b"C", b"UPDATE 1\0")
+    else:
+        message = postgresql_message(b"E", b'SERROR\0VERROR\0C42601\0Msyntax error at or near "%s"\0\0' % data[5:-1])
+    return message + POSTGRESQL_READY
+
+
 def send_message(transport: asyncio.Transport, message: bytes) -> None:
     """Send a message. The part after `CUT` is sent in the next iteration of the event loop."""
     first, _, second = message.partition(CUT)
@@ -45,14 +65,24 @@ def send_message(transport: asyncio.Transport, message: bytes) -> None:
 
 
 class ServiceSide(asyncio.Protocol):
-    """The service. It answers requests, echoes data that starts with `E`, and streams bulk data after `B`."""
+    """The service. It answers requests, echoes data that starts with `E`, and streams bulk data after `B`.
+
+    It also stands in for PostgreSQL, and for a Redis server that receives only `REDIS_SET`.
+    """
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
         self.bulk = False
+        self.redis_bytes = 0
 
     def data_received(self, data: bytes) -> None:
-        if data[:1] == b"E":
+        if self.redis_bytes or data[:1] == b"*":
+            answered_commands = self.redis_bytes // len(REDIS_SET)
+            self.redis_bytes += len(data)
+            self.transport.write(b"+OK\r\n" * (self.redis_bytes // len(REDIS_SET) - answered_commands))
+        elif data[:1] == b"Q" or data == POSTGRESQL_STARTUP:
+            self.transport.write(postgresql_response(data))
+        elif data[:1] == b"E":
             self.transport.write(data)
         elif data[:1] == b"B":
             self.resume_writing()
@@ -77,10 +107,14 @@ class Load(asyncio.Protocol):
     """A closed-loop client that sends a message, waits for `size` bytes, pauses, and repeats.
 
     Pauses are random with a mean of `pause` seconds. With equal pauses, requests that once collided would stay
-    synchronized and keep waiting for each other.
+    synchronized and keep waiting for each other. A `greeting` is sent once, in place of the first message.
+    Its answer must arrive in one read.
     """
 
-    def __init__(self, message: bytes, size: int, times: list[float], pause: float = 0.0) -> None:
+    def __init__(
+        self, message: bytes, size: int, times: list[float], pause: float = 0.0, greeting: bytes = b""
+    ) -> None:
+        self.greeting = greeting
         self.message = message
         self.size = size
         self.times = times
@@ -94,8 +128,9 @@ class Load(asyncio.Protocol):
 
     def send(self) -> None:
         if not self.transport.is_closing():
-            message = with_unique_id(self.message)
-            self.missing = self.size
+            message = self.greeting or with_unique_id(self.message)
+            self.missing = 1 if self.greeting else self.size
+            self.greeting = b""
             self.sent_at = time.perf_counter()
             send_message(self.transport, message)
 
@@ -192,6 +227,7 @@ async def open_clients(
     spread: float = 0,
     pause: float = 0,
     tls: ssl.SSLContext | None = None,
+    greeting: bytes = b"",
 ) -> list[Load]:
     """Open closed-loop clients over `spread` seconds, and wait until each has had a response.
 
@@ -203,7 +239,7 @@ async def open_clients(
     while len(clients) < connections:
         count = 1 if spread else min(_CONCURRENT_CONNECTS, connections - len(clients))
         attempts = [
-            loop.create_connection(lambda: Load(message, size, times, pause), "127.0.0.1", port, ssl=tls)
+            loop.create_connection(lambda: Load(message, size, times, pause, greeting), "127.0.0.1", port, ssl=tls)
             for _ in range(count)
         ]
         clients += [protocol for _, protocol in await asyncio.gather(*attempts)]
@@ -240,10 +276,13 @@ async def load(
     pause: float = 0,
     cpu: Callable[[], float] = float,
     tls: ssl.SSLContext | None = None,
+    greeting: bytes = b"",
 ) -> tuple[list[float], float]:
     """Run a closed-loop load, and return the round-trip times in seconds and the increase of `cpu`."""
     times: list[float] = []
-    clients = await open_clients(port, connections, message, size, times, spread=spread, pause=pause, tls=tls)
+    clients = await open_clients(
+        port, connections, message, size, times, spread=spread, pause=pause, tls=tls, greeting=greeting
+    )
     await asyncio.sleep(seconds / 10)
     times.clear()
     before = cpu()
@@ -251,6 +290,18 @@ async def load(
     result = list(times), cpu() - before
     await close(clients)
     return result
+
+
+async def fetch_answer(port: int, greeting: bytes, message: bytes) -> bytes:
+    """Send the greeting, if any, and the message on a new connection, and return the answer to the message."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    async with asyncio.timeout(_TIMEOUT_SECONDS):
+        for data in filter(None, (greeting, message)):
+            writer.write(data)
+            await asyncio.sleep(0.1)  # The answer may arrive in several parts.
+            answer = await reader.read(1 << 16)
+    writer.close()
+    return answer
 
 
 async def bulk(port: int, seconds: float, warm_up: float | None = None) -> tuple[float, int]:
