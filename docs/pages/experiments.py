@@ -19,7 +19,7 @@ from raftchaos.model.spec.safety import Safety
 from raftchaos.model.spec.schedule import ScheduleSpec
 from raftchaos.model.spec.steps import ScenarioFault, Step
 from raftchaos.model.spec.targets import TargetNodes, TargetPods, TargetService
-from raftchaos.model.spec.write_audit import WriteAuditSpec
+from raftchaos.model.spec.write_audit import CompletionSource, WriteAuditSpec
 
 _HEAD: Final = """# Experiments
 
@@ -233,6 +233,54 @@ spec:
       ledger: {read: "http://shop:8080/orders?reference={record}", retries: 2}
   steps:
     - {name: answers are lost, scenario: reset_peer, durationSeconds: 10, parameters: {proxy: database}}
+""",
+    ),
+    _Section(
+        "load: jobs",
+        "A worker can look healthy after a fault and still leave jobs undone. A load with a `command` counts them. It "
+        "submits jobs through your *producer*, a program that is started once, reads a job ID per line, and answers "
+        "each with `ok` or with a line that begins with `error`. Other output belongs on stderr.\n\n"
+        "```python\n#!/srv/shop/.venv/bin/python\nimport sys\nfrom shop.tasks import send_mail\n\n"
+        "for line in sys.stdin:\n    try:\n        send_mail.delay(line.strip())\n"
+        '        print("ok", flush=True)\n    except Exception as error:\n'
+        '        print("error", repr(error), flush=True)\n```\n\n'
+        "Each job records its ID when it is done. `ledger.read` says where: a URL that lists all IDs in one response, "
+        "or one of the fields below. The format does not matter, but each occurrence of an ID counts as one "
+        "completion. IDs of earlier runs are ignored. A file may be rotated by renaming it. Commands run in the "
+        "peer's `--plugins` folder, as their owner and with [few environment variables](security.md).\n\n"
+        "No fault begins before a job is done, which must happen within 30 s. Some workers strand jobs only when they "
+        "are busy, so set `ledger.backlog` and let each job take a moment. Connect the producer directly to the queue "
+        "and only the workers through a proxy, or no job is in flight during the fault.\n\n"
+        "The completions are read up to four times a second. After the last fault, the ledger checks all jobs up to "
+        "2 s after the queue accepts one again. It waits for them until `recoverWithinSeconds` is over, and ends as "
+        "soon as none is missing. To notice a job that is repeated later than that, set `ledger.settleSeconds`. The "
+        "verdict gives the delays and the time to drain the backlog, which `drainsWithinSeconds` can limit, and the "
+        "HTML report has a chart of the backlog.\n\n"
+        "| verdict | if |\n|---|---|\n"
+        "| failed | an accepted job is *not done after N s* (the queue may still deliver it later); a job was done "
+        "twice, unless `ledger.allow` is `doubled`; or the producer answers only errors after the faults |\n"
+        "| inconclusive | the producer exits, hangs or prints something else; no job is accepted; the completions "
+        "cannot be read at the end; jobs are missing and the file was truncated; a sending node is lost; or one node "
+        "exceeds 50 000 jobs |\n\n"
+        "The producer gets one job at a time. A job whose reply takes longer than `timeoutSeconds` counts as a failed "
+        "request, but is tracked all the same. Between two steps, only the probes of `steadyState` wait for a "
+        "recovery. [In pytest](pytest.md#jobs), functions take the place of the commands.",
+        CompletionSource,
+        """\
+apiVersion: raftchaos.io/v1
+kind: ChaosOrchestration
+metadata: {name: mails-are-sent}
+spec:
+  recoverWithinSeconds: 120
+  load:
+    - name: mails
+      command: [enqueue]
+      requestsPerSecond: 5
+      ledger: {read: {file: done.log}, backlog: 20}
+  steps:
+    - {name: connections break, scenario: reset_peer, durationSeconds: 5, parameters: {proxy: redis}}
+  assertions:
+    - {load: mails, drainsWithinSeconds: 30}
 """,
     ),
     _Section(

@@ -61,6 +61,7 @@ class RunningCommand:
         self._process = process
         self.stdin = process.stdin
         self.stdout = process.stdout
+        self._is_killed = False
         self._stderr_tail = bytearray()
         self._stderr_reader = asyncio.create_task(self._read_stderr(process.stderr))
 
@@ -99,8 +100,10 @@ class RunningCommand:
 
     async def stop(self) -> None:
         """Kill the command's process group, and release the pipes. Nothing else may be reading `stdout`."""
-        with contextlib.suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
+        if not self._is_killed:  # By the time of a second call, another process may have the ID.
+            self._is_killed = True
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
         self.stdin.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_EXIT_TIMEOUT_SECONDS):

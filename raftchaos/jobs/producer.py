@@ -57,7 +57,7 @@ class ProducerProcess(Protocol):
         """Wait briefly until the command has exited."""
 
     async def stop(self) -> None:
-        """Kill the command, and release the pipes."""
+        """Kill the command, and release the pipes. This may be called more than once."""
 
 
 Launcher = Callable[[], Awaitable[ProducerProcess]]
@@ -96,17 +96,19 @@ class CommandProducer:
         async with self._lock:
             await self._wait_for_reply()  # The caller of the previous job may have been canceled.
             running = self._running or await self._start()
-            self._is_idle.clear()
-            running.stdin.write(f"{job_id}\n".encode())
+            if self._failure is None:
+                self._is_idle.clear()
+                running.stdin.write(f"{job_id}\n".encode())
             await self._wait_for_reply()
             return self._last_refusal
 
     async def close(self) -> None:
         """End the command's input, give it a moment to exit, and kill whatever is left of it."""
-        running = self._running
+        self._fail(ProducerExited(None))
+        async with self._lock:  # A call that is just starting the command ends right after that.
+            running = self._running
         if running is None or self._output_reader is None:
             return
-        self._fail(ProducerExited(None))
         self._running = None
         self._output_reader.cancel()
         running.stdin.close()
@@ -148,6 +150,7 @@ class CommandProducer:
         if self._failure is None:
             await running.wait_for_exit()
             self._fail(ProducerExited(running.exit_code, running.last_error_line))
+        await running.stop()
 
     def _on_line(self, line: str) -> None:
         is_acceptance = line.lower() == "ok"

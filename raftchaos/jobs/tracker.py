@@ -45,6 +45,8 @@ class JobTracker:
         self._poller: asyncio.Task[None] | None = None
         self.producer_failure: JobLedgerFailure | None = None
         """Why no more jobs can be submitted, if that is so."""
+        self.last_refusal: JobRefused | None = None
+        """The producer's latest error, even if it has accepted jobs since."""
         self.read_failure: JobLedgerFailure | None = None
         """Why the latest read failed, or None if it succeeded."""
 
@@ -105,6 +107,7 @@ class JobTracker:
             self.producer_failure = error.failure
             raise
         self.ledger.record_reply(number, accepted=refusal is None)
+        self.last_refusal = refusal or self.last_refusal
         return refusal
 
     async def refresh(self) -> None:

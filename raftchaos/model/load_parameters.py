@@ -7,6 +7,7 @@ from typing import Annotated, Final
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.faults.plugin_command import Command
 from raftchaos.model.http_requests import (
     Form,
     Login,
@@ -37,6 +38,11 @@ class LoadParameters(SpecModel):
     ] = None
     address: Annotated[
         Address | None, "HOST:PORT to use instead of a URL; each request only opens and closes a connection."
+    ] = None
+    command: Annotated[
+        Command | None,
+        "Producer to use instead of a URL; each request submits a [job](#load-jobs) through it. The file name of an "
+        "executable in the peer's --plugins folder, followed by its arguments. Requires `ledger`.",
     ] = None
     requests_per_second: Annotated[
         float,
@@ -75,7 +81,7 @@ class LoadParameters(SpecModel):
     ledger: Annotated[
         WriteAuditSpec | None,
         "Write audit: each request writes a numbered record, and every confirmed record must still exist after "
-        "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds}.",
+        "the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds, backlog}.",
     ] = None
 
     def _single_request(self) -> SequenceRequest:
@@ -83,9 +89,9 @@ class LoadParameters(SpecModel):
         return SequenceRequest(path=path, method=self.method, form=self.form, body=self.body)
 
     def _read_requests(self) -> tuple[SequenceRequest, ...]:
-        if self.ledger is None or self.ledger.read is None:
+        if self.ledger is None or self.ledger.read_url is None:
             return ()
-        _, path = split_origin(self.ledger.read)
+        _, path = split_origin(self.ledger.read_url)
         return (*(self.ledger.before_read or ()), SequenceRequest(path=path))
 
     def request_plan(self) -> RequestPlan:
@@ -108,18 +114,22 @@ class LoadParameters(SpecModel):
 
     def validate(self) -> Violation | None:
         """Return the first conflict between the fields, or None. A conflict's text says what was expected instead."""
-        if (self.url is None) == (self.address is None):
-            return FieldConflict("either url or address")
+        if sum(target is not None for target in (self.url, self.address, self.command)) != 1:
+            return FieldConflict("either url or address or command")
         optional_http_fields = (self.body, self.form, self.login, self.sequence, self.session_seconds, self.expect)
         has_http_fields = (
             self.method != "GET" or self.headers or any(field is not None for field in optional_http_fields)
         )
         if self.url is None and has_http_fields:
-            return FieldConflict("url together with method, headers or body: with `address`, no request is sent")
+            return FieldConflict("url together with method, headers or body: without it, no request is sent")
         if self.url is not None and protocol_of(self.url) != "http" and (has_http_fields or self.ledger is None):
             return FieldConflict("`ledger: {}` and no method, headers or body, because url names a data store")
         if self.ca_file is not None and not self.verify:
             return FieldConflict("caFile or verify: false, not both")
+        if self.command is not None:
+            if self.ledger is None:
+                return FieldConflict("command together with ledger, which says where to read the completed jobs")
+            return self.ledger.validate_for_jobs()
         if self.url is None:
             if self.ledger is not None:
                 return FieldConflict("url together with ledger: with `address`, no record is written")
@@ -141,7 +151,7 @@ class LoadParameters(SpecModel):
         templates += [template for request in plan.requests for template in request.templates()]
         if violation := self.ledger.validate_for(url, " ".join([url, *templates])):
             return violation
-        read_origin, _ = split_origin(self.ledger.read or url)
+        read_origin, _ = split_origin(self.ledger.read_url or url)
         if read_origin != plan.origin and (plan.login or plan.secret_names() or self.ledger.before_read):
             return FieldConflict("ledger.read with the same scheme, host and port as url, where the session is valid")
         return None

@@ -36,11 +36,11 @@ class DirectAccess:
         """Return a worker that runs its calls in a thread."""
         return DedicatedThread(description)
 
-    async def run_privileged(self, key: str) -> Any:
+    async def run_privileged(self, key: str, *arguments: str) -> Any:
         """Perform the probe's privileged operation in this process."""
         if self._privileged_operation is None:
             raise ProbeUnavailableError(HelperFailed("this peer has no secrets for this request"))
-        return await self._privileged_operation.run(key)
+        return await self._privileged_operation.run(key, *arguments)
 
 
 class SandboxedAccess:
@@ -58,6 +58,6 @@ class SandboxedAccess:
         """Return a worker that runs its calls in the unprivileged helper."""
         return BrokeredWorker(description, self._unprivileged_broker)
 
-    async def run_privileged(self, key: str) -> Any:
+    async def run_privileged(self, key: str, *arguments: str) -> Any:
         """Ask the privileged helper to perform the privileged operation of the probe or load with this key."""
-        return await self._privileged_broker.call("run_privileged", key)
+        return await self._privileged_broker.call("run_privileged", key, *arguments)

@@ -78,7 +78,8 @@ def _owners_by_key(assignment: _Assignment) -> dict[str, ResolvedProbe | LoadPar
     if isinstance(assignment, ProbeAssignment):
         return dict(assignment.probes)
     audited_loads = {key: audit.load_parameters for key, audit in assignment.audits.items()}
-    return {**audited_loads, **{key: load.parameters for key, load in assignment.loads.items()}}
+    # An audit's parameters take precedence, because those of its load change with the number of sending nodes.
+    return {**{key: load.parameters for key, load in assignment.loads.items()}, **audited_loads}
 
 
 async def _serve_privileged(
@@ -90,22 +91,25 @@ async def _serve_privileged(
 ) -> None:
     owners: dict[str, ResolvedProbe | LoadParameters] = {}
     operations: dict[str, PrivilegedOperation] = {}
+    closing_tasks: set[asyncio.Task[None]] = set()
 
     def on_assignment(message: _Assignment) -> None:
         """Replace the probes or loads. An unchanged one keeps its operation, which may still be running."""
         new_owners = _owners_by_key(message)
         stale_keys = [key for key in operations if new_owners.get(key) != owners[key]]
         for key in stale_keys:
-            del operations[key]
+            closing_task = asyncio.create_task(operations.pop(key).close())
+            closing_tasks.add(closing_task)
+            closing_task.add_done_callback(closing_tasks.discard)
         owners.clear()
         owners.update(new_owners)
 
-    async def run_privileged(key: str) -> Any:
+    async def run_privileged(key: str, *arguments: str) -> Any:
         if key not in owners:
             raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
         if key not in operations:
             operations[key] = PrivilegedOperation(owners[key], policy)
-        return await operations[key].run(key)
+        return await operations[key].run(key, *arguments)
 
     on_data_from_main = frame_receiver(assignment_type, on_assignment, limits.MAX_PROBES_MESSAGE_BYTES)
     coroutines = [
@@ -115,6 +119,8 @@ async def _serve_privileged(
     ]
     tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    owners.clear()
+    await asyncio.gather(*closing_tasks, *(operation.close() for operation in operations.values()))
 
 
 async def _relay(source: socket.socket, target: socket.socket, on_data: Callable[[bytes], None]) -> None:

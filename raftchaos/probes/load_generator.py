@@ -26,7 +26,6 @@ from raftchaos.model.state.probe_failures import (
     SenderLoggingIn,
     SenderOverloaded,
     SenderWithoutLease,
-    StoreFailure,
     TooManyOpenRequests,
 )
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
@@ -76,7 +75,7 @@ class RecordWriter(Protocol):
     async def prepare(self) -> None:
         """Do the work before a write that is not part of its latency. Raises ProbeUnavailableError."""
 
-    async def write(self) -> tuple[int, StoreFailure | None]:
+    async def write(self) -> tuple[int, ProbeFailure | None]:
         """Write one record within the load's timeout. Return the HTTP status, and the failure or None."""
 
 

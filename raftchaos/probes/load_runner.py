@@ -27,6 +27,7 @@ from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainProcessChannel
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
+from raftchaos.probes.write_audit.jobs import JobRecorder
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
 
 log = logging.getLogger(__name__)
@@ -44,7 +45,7 @@ class _RunningLoad:
         load: ResolvedLoad,
         access: ProbeAccess,
         has_lease: Callable[[], bool],
-        audit: WriteAuditRecorder | None,
+        audit: WriteAuditRecorder | JobRecorder | None,
     ) -> None:
         self.key = key
         self.load = load
@@ -117,7 +118,7 @@ class LoadRunner:
         self._assigned_loads: dict[str, _RunningLoad] = {}
         self._running_loads: list[_RunningLoad] = []
         """The assigned loads, and the withdrawn loads that still have open requests."""
-        self._audits: dict[str, tuple[WriteAuditRecorder, asyncio.Task[None]]] = {}
+        self._audits: dict[str, tuple[WriteAuditRecorder | JobRecorder, asyncio.Task[None]]] = {}
         self._withdrawn_audits: list[tuple[str, asyncio.Task[None]]] = []
         """The load key and asyncio task of each withdrawn audit. A task is canceled once its load has finished."""
 
@@ -148,7 +149,8 @@ class LoadRunner:
             self._withdrawn_audits.append((key, task))
         for key, audit_request in assignments.items():
             if key not in self._audits:
-                audit = WriteAuditRecorder(audit_request, self._access, self._has_lease, key)
+                recorder_type = WriteAuditRecorder if audit_request.load_parameters.command is None else JobRecorder
+                audit = recorder_type(audit_request, self._access, self._has_lease, key)
                 self._audits[key] = audit, asyncio.create_task(audit.run())
             audit, _ = self._audits[key]
             audit.update(audit_request)

@@ -36,6 +36,8 @@ class _OnDemandProcess(ChildProcess):
 
     def __init__(self, name: str, clock: Clock, options: Sequence[str], policy: ProbePolicy) -> None:
         options = [*options, "--link-local"] if policy.allow_link_local else options
+        if policy.plugin_dir is not None:
+            options = [*options, f"--plugins={policy.plugin_dir.absolute()}"]
         if policy.secret_dir is not None:
             options = [*options, f"--secrets={policy.secret_dir.absolute()}"]
         # `--closed` names a local port to which the child process must not connect.
@@ -98,8 +100,7 @@ class ProbeProcess(_OnDemandProcess):
         policy: ProbePolicy,
         on_result: Callable[[ProbeResult], None],
     ) -> None:
-        options = [] if policy.plugin_dir is None else [f"--plugins={policy.plugin_dir.absolute()}"]
-        super().__init__("probes", clock, options, policy)
+        super().__init__("probes", clock, [], policy)
         self._on_result = on_result
         self._probes: Mapping[str, ResolvedProbe] = {}
 

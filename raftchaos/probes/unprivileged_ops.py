@@ -17,6 +17,7 @@ import socket
 import ssl
 import stat
 import struct
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -161,23 +162,35 @@ def _read_system_certificates() -> str:
     return "\n".join(unique_certificates)
 
 
+def open_public_file(path: Path | str) -> int:
+    """Open a world-readable regular file, and return its descriptor. Raises OSError."""
+    with _explaining_denial(), contextlib.ExitStack() as stack:
+        parent_fd, name, file_stat = _resolve_public_path(os.fspath(path), stack)
+        if not stat.S_ISREG(file_stat.st_mode):
+            raise OSError(errno.EINVAL, "it is not a regular file")
+        fd = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY, dir_fd=parent_fd)
+        file_stat = os.fstat(fd)  # The file may have been replaced since the path was resolved.
+        if not stat.S_ISREG(file_stat.st_mode) or not file_stat.st_mode & stat.S_IROTH:
+            os.close(fd)
+            raise PermissionError
+        return fd
+
+
 def _stat_and_read_public(path: str, max_bytes: int) -> tuple[os.stat_result, bytes]:
+    if not max_bytes:
+        with _explaining_denial(), contextlib.ExitStack() as stack:
+            _, _, file_stat = _resolve_public_path(path, stack)
+            return file_stat, b""
+    with open(open_public_file(path), "rb") as file:
+        return os.fstat(file.fileno()), file.read(max_bytes)
+
+
+@contextlib.contextmanager
+def _explaining_denial() -> Iterator[None]:
     try:
-        with contextlib.ExitStack() as stack:
-            parent_fd, name, file_stat = _resolve_public_path(path, stack)
-            if not max_bytes:
-                return file_stat, b""
-            if not stat.S_ISREG(file_stat.st_mode):
-                raise OSError(errno.EINVAL, "it is not a regular file")
-            flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOCTTY
-            file = stack.enter_context(open(os.open(name, flags, dir_fd=parent_fd), "rb"))
-            file_stat = os.fstat(file.fileno())  # The file may have been replaced since the path was resolved.
-            if not stat.S_ISREG(file_stat.st_mode) or not file_stat.st_mode & stat.S_IROTH:
-                raise PermissionError
-            return file_stat, file.read(max_bytes)
+        yield
     except PermissionError:
-        message = "only world-readable files can be checked"
-        raise PermissionError(errno.EACCES, message) from None
+        raise PermissionError(errno.EACCES, "only world-readable files can be checked") from None
 
 
 def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:

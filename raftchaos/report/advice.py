@@ -26,9 +26,17 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.AMPLIFICATION: fixes.limit_retries(),
     AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
     AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",
+    AssertionKind.DRAINS: "Check how long the workers take to reconnect, and when the queue delivers a job again.",
     AssertionKind.ANOMALIES: "Check what else the fault affected.",
 }
 """The advice for a failed assertion, keyed by the assertion's kind (its `claim` field)."""
+_ADVICE_FOR_JOBS: Final = {
+    "notDone": "Look for the jobs in the queue and in the workers' logs. If a worker still holds them, check when the "
+    "queue delivers an unacknowledged job again.",
+    "doneTwice": "Make the jobs idempotent, and then set ledger.allow to doubled.",
+    "refusal": "Make the producer reconnect after an error.",
+}
+"""The advice for a failed job ledger, keyed by the fact of its reason that shows the defect."""
 _SERVICE_CATEGORIES: Final = (
     ReasonCategory.ASSERTION,
     ReasonCategory.UNDECIDED,
@@ -89,11 +97,7 @@ def _general_advice(report: TaskReport) -> list[Advice]:
         return [Advice("The experiment was stopped before it could prove anything. Run it again.")]
     category = task.reason_category
     if category is ReasonCategory.ASSERTION:
-        failed_claims = {
-            assertion.claim for assertion in report_text.assertion_results(report) if assertion.held is False
-        }
-        texts = dict.fromkeys(text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims)
-        return [*map(Advice, texts), rerun]
+        return [*map(Advice, _advice_for_assertions(report)), rerun]
     if category is ReasonCategory.UNDECIDED:
         return [
             Advice("See what was asserted, and what was missing to decide it."),
@@ -131,6 +135,21 @@ def _general_advice(report: TaskReport) -> list[Advice]:
     failed_node = next((run.node for _, run in report_text.all_runs(report) if run.status is RunStatus.FAILED), "")
     node_phrase = f" on {failed_node}" if failed_node else ""
     return [Advice(f"See what the peer{node_phrase} lacks for this fault.", "raftchaos fault types"), rerun]
+
+
+def _advice_for_assertions(report: TaskReport) -> list[str]:
+    """Return the advice for the failed assertions, without repetitions."""
+    texts = []
+    failed_claims = set()
+    for assertion in report_text.assertion_results(report):
+        if assertion.held is False:
+            facts = assertion.reason.facts if assertion.reason else {}
+            job_texts = [text for fact, text in _ADVICE_FOR_JOBS.items() if facts.get(fact)]
+            texts += job_texts
+            if not job_texts:
+                failed_claims.add(assertion.claim)
+    texts += [text for claim, text in _ADVICE_BY_FAILED_CLAIM.items() if claim in failed_claims]
+    return list(dict.fromkeys(texts))
 
 
 def _has_bisection(report: TaskReport) -> bool:

@@ -11,6 +11,7 @@ starts the peer, and stops it after the last test process has disconnected.
 - `injection` injects and reverts faults, and defines the handles for proxies and faults.
 - `captured_command` runs a program whose connections get proxies by themselves.
 - `explore` runs a scan for *weak spots*, the minimal sets of faults under which a function fails.
+- `ledger` checks that the workers of a queue do every job once.
 - `shared_peer` connects a test process to the keeper.
 - `__main__` is the keeper.
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, overload
 
@@ -20,6 +20,7 @@ from raftchaos.testing.shared_peer import Member
 
 if TYPE_CHECKING:
     from raftchaos.testing.explore import ProxyFaultFactory, WeakSpots
+    from raftchaos.testing.ledger import CompletedJobs, Jobs
 
 __all__ = ["CaptureUnavailable", "CapturedCommand", "Chaos", "Fault", "Proxy", "ProxyFault", "UntouchedFault"]
 
@@ -92,6 +93,44 @@ class Chaos(FaultInjector):
             finally:
                 self._running_commands.remove(captured_command)
                 self._revert_abandoned_tasks()
+
+    def ledger(
+        self,
+        *,
+        write: Callable[[str], object],
+        read: CompletedJobs,
+        jobs_per_second: float = 5.0,
+        backlog: int = 0,
+        recover_within_seconds: float = 60.0,
+        drains_within_seconds: float | None = None,
+        settle_seconds: float = 0.0,
+        allow_doubled: bool = False,
+    ) -> AbstractContextManager[Jobs]:
+        """Submit jobs for the duration of the block, and check at its end that each accepted job is done once.
+
+        The block begins when the first job is done. Its end counts as the end of the faults, and waits until the queue
+        accepts jobs again and none is missing.
+
+        Args:
+            write: Submits the job with the given ID. An exception means that the queue has refused it.
+            read: A function that returns an entry with the job's ID for each completion, a file to which each job
+                appends its ID, or a URL that lists the IDs.
+            backlog: The number of jobs to submit at once before the block begins.
+            recover_within_seconds: How long to wait for missing jobs.
+            drains_within_seconds: The time within which the jobs of the block must be done, if it is shorter.
+            settle_seconds: How long to keep looking for jobs that are done twice, even if none is missing.
+            allow_doubled: Whether a job may be done more than once.
+
+        Raises:
+            JobsFailed: A job is not done or was done twice, or the queue still refuses jobs. It is an AssertionError.
+            JobLedgerError: No job is done even before the block, `write` hangs, or `read` fails.
+        """
+        from raftchaos.testing.ledger import LedgerSettings, keep_ledger
+
+        settings = LedgerSettings(
+            jobs_per_second, backlog, recover_within_seconds, drains_within_seconds, settle_seconds, allow_doubled
+        )
+        return keep_ledger(write, read, settings)
 
     @overload
     def explore(  # type: ignore[overload-overlap]

@@ -239,6 +239,16 @@ spec:
                     address:
                       description: HOST:PORT to use instead of a URL; each request only opens and closes a connection.
                       type: string
+                    command:
+                      description: Producer to use instead of a URL; each request submits a [job](#load-jobs) through it.
+                        The file name of an executable in the peer's --plugins folder, followed by its arguments. Requires
+                        `ledger`.
+                      type: array
+                      minItems: 1
+                      maxItems: 32
+                      items:
+                        type: string
+                        maxLength: 1024
                     requestsPerSecond:
                       description: Requests per second, in total over all sending nodes, above 0, at most 1000.
                       type: number
@@ -578,16 +588,17 @@ spec:
                       exclusiveMinimum: true
                     ledger:
                       description: 'Write audit: each request writes a numbered record, and every confirmed record must still
-                        exist after the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds}.'
+                        exist after the faults. Use `{}` for the defaults, or set any of {read, ordered, allow, retries, settleSeconds,
+                        backlog}.'
                       type: object
                       properties:
                         read:
-                          description: URL from which the records are read back; if omitted, the URL to which they are written.
+                          description: 'URL from which the records are read back; if omitted, the URL to which they are written.
                             Required for HTTP. If the URL contains `{record}`, it is requested once for each record, and `missingStatus`
                             means that the record is missing. Otherwise, a single response must list all records. A response
-                            must contain the names of its records.
-                          type: string
-                          maxLength: 1024
+                            must contain the names of its records. For [jobs](#load-jobs): a URL that lists all completed
+                            jobs, {file} or {command}.'
+                          x-kubernetes-preserve-unknown-fields: true
                         beforeRead:
                           description: 'For HTTP: requests that precede each request to `read`, as in a `sequence`. `read`
                             may contain values that they capture.'
@@ -725,15 +736,22 @@ spec:
                           minimum: 0
                           maximum: 5
                         settleSeconds:
-                          description: Delay between the first confirmed write after the faults and reading the records back,
-                            in seconds; default 15. A demoted Redis master keeps confirming writes for 11 s before it discards
-                            them, so a shorter delay could miss that loss. If `read` is set and records are missing, raftchaos
-                            waits this long once more for them to appear. While no write from after the faults is visible,
-                            it waits for up to `recoverWithinSeconds`.
+                          description: 'Delay between the first confirmed write after the faults and reading the records back,
+                            in seconds; if omitted, 15. A demoted Redis master keeps confirming writes for 11 s before it
+                            discards them, so a shorter delay could miss that loss. If `read` is set and records are missing,
+                            raftchaos waits this long once more for them to appear. While no write from after the faults is
+                            visible, it waits for up to `recoverWithinSeconds`. For jobs: how long after the faults to keep
+                            looking for jobs that are done twice, even if none is missing; if omitted, 0.'
                           type: number
-                          default: 15.0
                           minimum: 0
                           maximum: 86400.0
+                        backlog:
+                          description: 'For jobs: number of jobs that are kept waiting until the first fault begins, 0 to
+                            1000; default 0. The fault waits until at least half as many have built up.'
+                          type: integer
+                          default: 0
+                          minimum: 0
+                          maximum: 1000
                     name:
                       description: Name of the load, unique within the experiment. Traffic probes refer to the load by this
                         name.
@@ -1207,7 +1225,7 @@ spec:
                 type: array
                 maxItems: 32
                 items:
-                  description: A condition on a probe, on a proxy, or on all recorded metrics.
+                  description: A condition on a probe, on a proxy, on the jobs of a load, or on all recorded metrics.
                   type: object
                   properties:
                     probe:
@@ -1219,6 +1237,12 @@ spec:
                     proxy:
                       description: Name of the proxy that the assertion applies to, combined across all nodes.
                       type: string
+                    load:
+                      description: Name of the load of jobs that the assertion applies to.
+                      type: string
+                      pattern: ^[^/\s]([^/\n]*[^/\s])?$
+                      minLength: 1
+                      maxLength: 63
                     holdsForShare:
                       description: 'For a probe: minimum share of its results that must be good, above 0, at most 1, such
                         as 0.99. For a traffic probe, this is a share of the requests. A missing result counts as bad.'
@@ -1264,6 +1288,13 @@ spec:
                     breakerOpensWithinSeconds:
                       description: 'For a proxy: maximum time from the first fault until clients stop sending requests, in
                         seconds. The clients must stop before the fault ends.'
+                      type: number
+                      maximum: 86400.0
+                      minimum: 0
+                      exclusiveMinimum: true
+                    drainsWithinSeconds:
+                      description: 'For a load of [jobs](#load-jobs): maximum time from the end of the last fault until all
+                        jobs that were submitted before then are done, in seconds.'
                       type: number
                       maximum: 86400.0
                       minimum: 0

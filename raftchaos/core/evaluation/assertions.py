@@ -20,6 +20,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from raftchaos.core.evaluation.job_ledger import JobLedgerEvaluator
 from raftchaos.core.evaluation.retry_analysis import AssertionFinding, FaultPeriod, RequestRateSeries
 from raftchaos.core.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, TaskSample
 from raftchaos.core.evaluation.slo import SloStatus
@@ -81,6 +82,10 @@ class AssertionEvaluator:
             for index, assertion in enumerate(self._assertions)
             if assertion.kind is AssertionKind.LEDGER
         }
+        job_loads = {load.name for load in orchestration.load if load.parameters.command is not None}
+        self._job_ledgers = {
+            audit.load: JobLedgerEvaluator(audit) for audit in self._write_audits.values() if audit.load in job_loads
+        }
         self._analyst_samples: dict[str, ProbeSample] = {}  # The latest sample of each node.
         self._waiting_since_ms = 0  # When the task began to wait for enough baseline data.
 
@@ -105,7 +110,7 @@ class AssertionEvaluator:
         self._waiting_since_ms = self._waiting_since_ms or now_ms
         statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
         for audit in self._write_audits.values():
-            reason, timed_out = audit.not_ready_reason(now_ms)
+            reason, timed_out = (self._job_ledgers.get(audit.load) or audit).not_ready_reason(now_ms)
             if reason:
                 statuses.append(SloStatus(False if timed_out else None, reason, is_measurable=False))
         return statuses
@@ -159,6 +164,10 @@ class AssertionEvaluator:
                     outcome = self._request_rates[index].evaluate_amplification(period, assertion.threshold)
                 case AssertionKind.BREAKER:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
+                case AssertionKind.DRAINS:
+                    outcome = self._job_ledgers[assertion.subject].evaluate_drain(period.start_ms, assertion.threshold)
+                case AssertionKind.LEDGER if assertion.subject in self._job_ledgers:
+                    outcome = self._job_ledgers[assertion.subject].evaluate(period.start_ms)
                 case AssertionKind.LEDGER:
                     outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
                 case AssertionKind.ANOMALIES:

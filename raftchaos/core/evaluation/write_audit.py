@@ -46,7 +46,7 @@ def read_timeout_seconds(orchestration: ResolvedOrchestration) -> float:
     return max(_MIN_READ_TIMEOUT_SECONDS, orchestration.recover_within_seconds)
 
 
-class _WriteLogReport(NamedTuple):
+class WriteLogReport(NamedTuple):
     """The latest status of one write log."""
 
     node: str
@@ -60,11 +60,11 @@ class WriteAuditEvaluator:
     def __init__(self, orchestration: ResolvedOrchestration, load_name: str) -> None:
         load_parameters = next(load.parameters for load in orchestration.load if load.name == load_name)
         assert load_parameters.ledger is not None  # The assertion exists only for a load with a write audit.
-        self._load = load_name
-        self._allowed_defects = load_parameters.ledger.allow or ()
+        self.load = load_name
+        self.allowed_defects = load_parameters.ledger.allow or ()
         # The store is allowed `settle_seconds` to make writes visible. If writes are read back individually
         # (`ledger.read`), the last write may need the same time again.
-        settle_seconds = load_parameters.ledger.settle_seconds * (2 if load_parameters.ledger.read else 1)
+        settle_seconds = load_parameters.ledger.store_settle_seconds * (2 if load_parameters.ledger.read else 1)
         self._timeout_ms = 1000 * (
             orchestration.recover_within_seconds
             + settle_seconds
@@ -72,13 +72,18 @@ class WriteAuditEvaluator:
             + read_timeout_seconds(orchestration)
             + _REPORT_DELAY_SECONDS
         )
-        self._reports: dict[str, _WriteLogReport] = {}
+        self._reports: dict[str, WriteLogReport] = {}
+
+    @property
+    def reports(self) -> Collection[WriteLogReport]:
+        """The latest report on each write log."""
+        return self._reports.values()
 
     def on_status(self, node: str, at_ms: int, status: WriteAuditStatus) -> None:
         """Record the status of a write log at `at_ms`. The reports of a node arrive in order."""
         previous = self._reports.get(status.log_name)
         opened_ms = previous.opened_ms if previous else at_ms - status.age_ms
-        self._reports[status.log_name] = _WriteLogReport(node, opened_ms, status)
+        self._reports[status.log_name] = WriteLogReport(node, opened_ms, status)
 
     def not_ready_reason(self, now_ms: int) -> tuple[NoWriteConfirmed | None, bool]:
         """Return why the first fault may not begin yet (None if it may), and whether the wait has timed out."""
@@ -88,11 +93,11 @@ class WriteAuditEvaluator:
             return None, False
         report_without_writes = next((report for report in reports if not report.status.confirmed), None)
         if report_without_writes is None:
-            return NoWriteConfirmed(self._load), False
+            return NoWriteConfirmed(self.load), False
         failure = report_without_writes.status.failure
         timeout_ms = RATE_LIMITED_LOAD_TIMEOUT_MS if is_rate_limited_login(failure) else _FIRST_WRITE_TIMEOUT_MS
         timed_out = now_ms - report_without_writes.opened_ms > timeout_ms
-        return NoWriteConfirmed(self._load, report_without_writes.node, failure), timed_out
+        return NoWriteConfirmed(self.load, report_without_writes.node, failure), timed_out
 
     def awaits_comparison(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether to keep waiting for any of the nodes to compare its write log with the store.
@@ -111,17 +116,17 @@ class WriteAuditEvaluator:
             faults_started_ms: The time at which the first fault began.
         """
         compared_reports = [report for report in self._reports.values() if report.status.findings is not None]
-        inconclusive_reason = self._inconclusive_reason(faults_started_ms)
+        inconclusive_reason = self.inconclusive_reason(faults_started_ms)
         defects = {
             defect: _defective_writes(compared_reports, field, faults_started_ms)
             for defect, field in _FIELD_BY_DEFECT.items()
         }
-        is_breached = any(writes for defect, writes in defects.items() if defect not in self._allowed_defects)
+        is_breached = any(writes for defect, writes in defects.items() if defect not in self.allowed_defects)
         if inconclusive_reason and not is_breached:
             return inconclusive_reason, None
         statuses = [report.status for report in compared_reports]
         result = WritesVerified(
-            self._load,
+            self.load,
             confirmed=_clamp(sum(status.confirmed for status in statuses)),
             failed=_clamp(sum(status.failed for status in statuses)),
             failed_but_stored=_clamp(sum(status.findings.unconfirmed.count for status in statuses if status.findings)),
@@ -132,21 +137,21 @@ class WriteAuditEvaluator:
         )
         return result, not is_breached
 
-    def _inconclusive_reason(self, faults_started_ms: int) -> WriteAuditGap | None:
+    def inconclusive_reason(self, faults_started_ms: int) -> WriteAuditGap | None:
         """Return why the write logs do not account for all writes, or None if they do."""
         reports = self._reports.values()
         for node, _, status in reports:
             if not status.is_final:
-                return LedgerNotCompared(self._load, node)
+                return LedgerNotCompared(self.load, node)
             if status.failure is not None:
-                return LedgerComparisonFailed(self._load, node, status.failure)
+                return LedgerComparisonFailed(self.load, node, status.failure)
         complete_logs = sum(report.opened_ms <= faults_started_ms and report.status.confirmed > 0 for report in reports)
         if complete_logs < max((report.status.sender_count for report in reports), default=1):
-            return LedgerLost(self._load)
+            return LedgerLost(self.load)
         return None
 
 
-def _defective_writes(reports: Sequence[_WriteLogReport], field: str, faults_started_ms: int) -> DefectiveWrites | None:
+def _defective_writes(reports: Sequence[WriteLogReport], field: str, faults_started_ms: int) -> DefectiveWrites | None:
     """Merge one kind of defect across the reports, or return None if no write has that defect.
 
     `field` is a value of `_FIELD_BY_DEFECT`. The times in the result are relative to the start of the first fault.

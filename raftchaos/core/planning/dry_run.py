@@ -105,7 +105,7 @@ def _describe_loads(
         if (request.url or "").startswith("http"):
             target = f"{request.method} {request.url}"
         else:
-            target = request.url or request.address or ""
+            target = request.url or request.address or " ".join(request.command or ())
         yield PlannedLoad(load.name, target, request.requests_per_second, nodes)
 
 

@@ -17,6 +17,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Meta
 
+from raftchaos.model.state.probe_failures import JobLedgerFailure, JobRefused
 from raftchaos.records.record import Count, Finite, Record
 
 MAX_JOB_ID_LENGTH: Final = 64
@@ -98,6 +99,20 @@ class JobSummary(Record, frozen=True):
     """The jobs that were done more than once, whether or not they were accepted."""
     delays: JobDelays | None = None
     """The delays of the jobs that were done, or None if there are none."""
+
+
+class JobFindings(Record, frozen=True):
+    """What a ledger shows after a period of faults."""
+
+    summary: JobSummary
+    waited_seconds: Finite
+    """The time from the end of the faults until the summary was made."""
+    drain_seconds: Finite | None
+    """The time from the end of the faults until all jobs from before then were done. None if any job is not done."""
+    lasting_refusal: JobRefused | None = None
+    """The producer's last error, if the queue has refused every job since the faults."""
+    failure: JobLedgerFailure | None = None
+    """Why the findings are incomplete, if they are."""
 
 
 class BacklogPoint(Record, frozen=True, array_like=True):

@@ -120,9 +120,9 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
     hosts = set[str]()
     namespaces = set[str]()
     for parameter_class, parameters in requests:
-        if named_hosts := set(find_hosts(parameter_class, parameters)):
-            hosts |= named_hosts
-        else:
+        named_hosts = set(find_hosts(parameter_class, parameters))
+        hosts |= named_hosts
+        if not named_hosts or "command" in parameters:  # A command runs on the node, whatever else the load contacts.
             namespaces.add(str(parameters.get("namespace", "")))
     _check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
 

@@ -199,6 +199,13 @@ class TooFewBaselineRequests(BaseReason, frozen=True):
     required_seconds: int
 
 
+class JobsNotReady(BaseReason, frozen=True):
+    """A load submits jobs, but they are not yet known to get done, or their backlog is not built."""
+
+    load: str
+    failure: ProbeFailure | None = None
+
+
 class NoWriteConfirmed(BaseReason, frozen=True):
     """A load has a write audit, but the service has not confirmed any of the load's writes."""
 
@@ -235,6 +242,7 @@ Observation = (
     | NoTrafficToObserve
     | TooFewBaselineRequests
     | NoWriteConfirmed
+    | JobsNotReady
     | NoResponseBaseline
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

@@ -225,7 +225,7 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return _describe_job_ledger_failure(failure)
 
 
-def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> str:
+def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> str:  # noqa: C901 - flat cases
     match failure:
         case probe_failures.ProducerNotStarted():
             return f"the producer cannot be started: {failure.error}"
@@ -252,6 +252,8 @@ def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> st
             return "no job was done before the faults: start the worker, and let each job record its ID when it is done"
         case probe_failures.JobsRepeatedWithoutFault():
             return "a job was listed twice before the faults: record the ID only once each time that a job is done"
+        case probe_failures.BacklogNotReached():
+            return f"the backlog reached only {failure.reached} of {failure.wanted} jobs: let each job take longer"
         case probe_failures.TooManyJobs():
             return f"the ledger is full after {failure.limit} jobs: submit fewer jobs per second"
         case _:

@@ -22,6 +22,7 @@ from raftchaos.model.reasons import assertions, execution, observations, scan, s
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
+from raftchaos.model.reasons.job_text import describe_jobs
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.statuses import NODE_DRAINED, NODE_REMOVED, NOT_REQUESTED, InterruptReason, ReasonCategory
 
@@ -172,6 +173,9 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
         case observations.TooFewBaselineRequests():
             expected = f"expected at least {reason.required_requests} in {reason.required_seconds} s"
             return f"{reason.requests or 'no'} requests reached {reason.proxy} in {reason.seconds} s, {expected}"
+        case observations.JobsNotReady(load, failure):
+            detail = describe_failure(failure) if failure else "none has been submitted yet"
+            return f"the jobs of {_quoted(load)} cannot be tested: {detail}"
         case observations.NoWriteConfirmed(load, node, failure):
             detail = f"on {node}: {describe_failure(failure)}" if failure else "yet"
             return f"no write of {_quoted(load)} has been confirmed {detail}"
@@ -382,6 +386,8 @@ def _assertion(reason: assertions.AssertionReason) -> str:
         return _probe_assertion(reason)
     if isinstance(reason, assertions.ProxyAssertionReason):
         return _proxy_assertion(reason)
+    if isinstance(reason, assertions.JobReason):
+        return describe_jobs(reason, _quoted(reason.load))
     if isinstance(reason, assertions.WriteAuditGap):
         return f"could not verify the writes of {_quoted(reason.load)}: {_write_audit_gap(reason)}"
     match reason:

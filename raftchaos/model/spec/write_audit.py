@@ -1,22 +1,25 @@
 """The `ledger` of a load: a write audit, which checks that confirmed writes survive the faults.
 
 A *load* is a stream of requests that raftchaos itself sends. With a write audit, each request writes a numbered
-*record* to a data store. After the faults, the records are read back.
+*record* to a data store. After the faults, the records are read back. If the load has a `command`, each request
+submits a job to a queue instead, and the ledger checks that the workers do it.
 """
 
 from __future__ import annotations
 
 import re
-from typing import Annotated, Final, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal
 from urllib.parse import urlsplit
 
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.faults.plugin_command import Command
 from raftchaos.model.http_requests import Requests
 from raftchaos.model.probes.base import CONNECTS_TO_URL, is_url
 from raftchaos.model.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, SpecModel
-from raftchaos.model.schema.secrets import SECRET_URL
+from raftchaos.model.schema.secrets import SECRET_URL, Secret, redact_secrets
 from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
 
 RECORD_PLACEHOLDER: Final = "{record}"
@@ -24,6 +27,9 @@ RECORD_PLACEHOLDER: Final = "{record}"
 
 Defect = Literal["lost", "doubled", "outOfOrder"]
 """A way in which the store can mishandle a confirmed write: by losing, duplicating or reordering it."""
+
+_DEFAULT_SETTLE_SECONDS: Final = 15.0
+_MAX_BACKLOG: Final = 1_000
 
 _Status = Annotated[int, Meta(ge=300, le=599)]
 
@@ -72,6 +78,37 @@ LoadUrl = Annotated[
 ]
 
 
+def _is_file_name_or_absolute_path(text: str) -> bool:
+    return "\0" not in text and ".." not in text.split("/") and (text.startswith("/") or "/" not in text)
+
+
+class CompletionSource(SpecModel):
+    """A file or a command that lists the completed jobs."""
+
+    file: Annotated[
+        Annotated[
+            str,
+            Meta(min_length=1, max_length=limits.MAX_PATH_LENGTH),
+            Constraint(_is_file_name_or_absolute_path, "a file name, or an absolute path without .."),
+        ]
+        | None,
+        "File to which each job appends its ID: the name of a file in the peer's --plugins folder, or the absolute "
+        "path of a file that every user may read. It need not exist yet.",
+    ] = None
+    command: Annotated[
+        Command | None,
+        "File name of an executable in the peer's --plugins folder, followed by its arguments. It is run repeatedly, "
+        "prints the IDs of all jobs done so far, and exits with 0.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        return FieldConflict("either file or command") if (self.file is None) == (self.command is None) else None
+
+
+def _redact_source(source: str | Mapping[str, Any]) -> Any:
+    return SECRET_URL.redact(source) if isinstance(source, str) else redact_secrets(CompletionSource, source)
+
+
 class WriteAuditSpec(SpecModel):
     """A write audit, which checks that confirmed writes survive the faults.
 
@@ -80,11 +117,12 @@ class WriteAuditSpec(SpecModel):
     """
 
     read: Annotated[
-        LoadUrl | None,
+        LoadUrl | CompletionSource | None,
+        Secret(_redact_source),
         "URL from which the records are read back; if omitted, the URL to which they are written. Required for HTTP. "
         "If the URL contains `{record}`, it is requested once for each record, and `missingStatus` means that the "
         "record is missing. Otherwise, a single response must list all records. A response must contain the names of "
-        "its records.",
+        "its records. For [jobs](#load-jobs): a URL that lists all completed jobs, {file} or {command}.",
     ] = None
     before_read: Annotated[
         Requests | None,
@@ -112,14 +150,42 @@ class WriteAuditSpec(SpecModel):
         "timeoutSeconds is divided equally among all attempts.",
     ] = 0
     settle_seconds: Annotated[
-        float,
-        Meta(ge=0, le=limits.MAX_STEP_DURATION),
+        Annotated[float, Meta(ge=0, le=limits.MAX_STEP_DURATION)] | None,
         "Delay between the first confirmed write after the faults and reading the records back, in seconds; "
-        "default 15. A demoted Redis master "
+        "if omitted, 15. A demoted Redis master "
         "keeps confirming writes for 11 s before it discards them, so a shorter delay could miss that loss. If `read` "
         "is set and records are missing, raftchaos waits this long once more for them to appear. While no write from "
-        "after the faults is visible, it waits for up to `recoverWithinSeconds`.",
-    ] = 15.0
+        "after the faults is visible, it waits for up to `recoverWithinSeconds`. For jobs: how long after the faults "
+        "to keep looking for jobs that are done twice, even if none is missing; if omitted, 0.",
+    ] = None
+    backlog: Annotated[
+        int,
+        Meta(ge=0, le=_MAX_BACKLOG),
+        "For jobs: number of jobs that are kept waiting until the first fault begins, 0 to 1000; default 0. The fault "
+        "waits until at least half as many have built up.",
+    ] = 0
+
+    @property
+    def read_url(self) -> str | None:
+        """`read`, if it is a URL."""
+        return self.read if isinstance(self.read, str) else None
+
+    @property
+    def store_settle_seconds(self) -> float:
+        """`settle_seconds`, or its default for a load that writes to a data store."""
+        return _DEFAULT_SETTLE_SECONDS if self.settle_seconds is None else self.settle_seconds
+
+    def validate_for_jobs(self) -> Violation | None:
+        """Check that the ledger can be used with a load that submits jobs through a command."""
+        if self.read is None:
+            return MissingField("ledger.read: {file: NAME}, {command: [NAME]} or a URL that lists the completed jobs")
+        if self.read_url is not None and (protocol_of(self.read_url) != "http" or RECORD_PLACEHOLDER in self.read_url):
+            return FieldConflict("ledger.read with an HTTP URL that lists all completed jobs in one response")
+        if self.before_read or self.missing_status or self.ordered or self.retries:
+            return FieldConflict("no beforeRead, missingStatus, ordered or retries in the ledger of a command")
+        if set(self.allow or ()) - {"doubled"}:
+            return FieldConflict("only doubled in ledger.allow, because jobs are neither ordered nor known to be lost")
+        return None
 
     def validate_for(self, url: str, request: str) -> Violation | None:
         """Check that the audit can be used with a load that sends its requests to `url`.
@@ -127,6 +193,8 @@ class WriteAuditSpec(SpecModel):
         `request` is the load's URL, body and header values, joined into one string. It is searched for
         `RECORD_PLACEHOLDER`.
         """
+        if isinstance(self.read, CompletionSource) or self.backlog:
+            return FieldConflict("ledger.backlog, and a file or command in ledger.read, only if the load has a command")
         protocol = protocol_of(url)
         if self.read is not None and protocol_of(self.read) != protocol:
             return FieldConflict(f"ledger.read with the same protocol as url ({protocol})")

@@ -764,23 +764,31 @@ class JobsRepeatedWithoutFault(MeasurementFailure, frozen=True, tag="jobsRepeate
     """A job was listed more than once before the faults, so the source may mention each completion several times."""
 
 
+class BacklogNotReached(MeasurementFailure, frozen=True, tag="backlogNotReached"):
+    """The workers do the jobs so quickly that not even half of the wanted backlog builds up."""
+
+    reached: Count
+    wanted: Count
+
+
 class TooManyJobs(MeasurementFailure, frozen=True, tag="tooManyJobs"):
     """The ledger is full, so no further job was submitted."""
 
     limit: Count
 
 
+ProducerFailure = ProducerNotStarted | ProducerExited | ProducerOutputInvalid | TooManyJobs
+"""A reason why a producer will never submit a job again."""
+
 JobLedgerFailure = (
-    ProducerNotStarted
-    | ProducerExited
+    ProducerFailure
     | ProducerUnresponsive
-    | ProducerOutputInvalid
     | CompletionsUnreadable
     | CompletionsTruncated
     | NoJobAccepted
     | NoJobDone
     | JobsRepeatedWithoutFault
-    | TooManyJobs
+    | BacklogNotReached
 )
 """A reason why a job ledger says nothing about the workers."""
 

@@ -354,6 +354,7 @@ class AssertionKind(StrEnum):
     AMPLIFICATION = "retryAmplificationBelow"
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"
+    DRAINS = "drainsWithinSeconds"
     LEDGER = "ledger"
     """The assertion that a load's confirmed writes can still be read after the faults (the *write audit*).
 

@@ -500,7 +500,8 @@ def _build_experiment(
     steady_state += spec.safety.implied_probes()
     # An exploration observes the recovery of its loads at the entry proxy, through which they pass.
     if spec.explore is None:
-        steady_state += recovery_checks([load.name for load in spec.load], tuple(steady_state))
+        # The ledger of a load of jobs checks by itself that jobs are accepted again, and can say why they are not.
+        steady_state += recovery_checks([load.name for load in spec.load if load.command is None], tuple(steady_state))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),

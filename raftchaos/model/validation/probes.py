@@ -232,6 +232,20 @@ def _loses_replies(experiment: ResolvedOrchestration) -> bool:
     return any(fault.type == "lose_reply" for step in experiment.steps for fault in step.faults)
 
 
+def _check_drain_assertion(
+    context: ValidationContext, assertion: ResolvedAssertion, experiment: ResolvedOrchestration
+) -> None:
+    names = tuple(load.name for load in experiment.load if load.parameters.command is not None)
+    if assertion.subject not in names:
+        violation = UnknownReference(names, "" if names else "the name of a load with a command, but there is none")
+        context.problems.add(
+            context.origin, (*context.path, "load"), format_value(assertion.subject), violation, word=assertion.subject
+        )
+    if assertion.threshold > experiment.recover_within_seconds:
+        conflict = FieldConflict(f"at most recoverWithinSeconds, which is {experiment.recover_within_seconds:g}")
+        context.problems.add(context.origin, (*context.path, str(assertion.kind)), f"{assertion.threshold:g}", conflict)
+
+
 def check_assertion(
     context: ValidationContext,
     assertion: ResolvedAssertion,
@@ -255,6 +269,8 @@ def check_assertion(
             actual,
             FieldConflict(f"steps of at least {needed_seconds:g} s"),
         )
+    if assertion.kind is AssertionKind.DRAINS:
+        _check_drain_assertion(context, assertion, experiment)
     if SUBJECT_FIELDS[assertion.kind] != "probe":
         return
     probe = next(

@@ -196,7 +196,7 @@ class WriteAuditRecorder:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(self._recovery_deadline):
                     await self._has_recovered.wait()
-            await asyncio.sleep(self._audit_spec.settle_seconds)
+            await asyncio.sleep(self._audit_spec.store_settle_seconds)
             last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
             overflow_failure = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
             while not self._write_log.all_ended(last_number):  # noqa: ASYNC110 - Every write has a timeout.
@@ -224,7 +224,7 @@ class WriteAuditRecorder:
         if not confirmed_count:
             return None, NothingToVerify(self._write_failure)
         previous_findings: WriteAuditFindings | None = None
-        settle_seconds = self._audit_spec.settle_seconds if self._audit_spec.read else 0.0
+        settle_seconds = self._audit_spec.store_settle_seconds if self._audit_spec.read else 0.0
         now = asyncio.get_running_loop().time
         deadline = max(now(), self._recovery_deadline) + self._assignment.read_timeout_seconds + settle_seconds
         try:
@@ -288,7 +288,7 @@ def _open_stores(
     """Return the clients for writing and for reading. Reads use their own connections, and may have their own URL."""
     assert load.ledger is not None
     assert load.url is not None
-    read_url = load.ledger.read or load.url
+    read_url = load.ledger.read_url or load.url
     protocol = protocol_of(load.url)
     if protocol == "http":
         return open_http_stores(load, read_url, audit_id, access, key, write_checker=write_checker)

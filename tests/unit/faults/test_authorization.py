@@ -394,6 +394,15 @@ def test_a_probe_without_a_destination_needs_permission_for_the_node(server: Fak
         authorize_as_bob(name)
 
 
+def test_a_load_with_a_command_needs_permission_for_the_node_even_if_it_names_a_host(server: FakeApiServer) -> None:
+    parameters = LoadParameters(
+        command=["enqueue"], requests_per_second=1, ledger=WriteAuditSpec(read="http://192.0.2.1/done")
+    )
+    experiment = orchestration(load=(ResolvedLoad("jobs", parameters),))
+    with pytest.raises(Refused, match="bob may not create ChaosOrchestrations in all namespaces"):
+        authorization.authorize_requests(Kubernetes(""), replace(experiment, impersonation=Impersonation("bob")))
+
+
 def test_a_name_that_does_not_resolve_yet_is_refused_for_a_user(server: FakeApiServer) -> None:
     probe = ResolvedProbe("later", "http", {"url": "http://later.invalid/"}, {})
     with pytest.raises(NotFound, match=r"later\.invalid"):

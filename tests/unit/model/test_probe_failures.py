@@ -275,6 +275,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
         probe_failures.JobsRepeatedWithoutFault(),
         "a job was listed twice before the faults: record the ID only once each time that a job is done",
     ),
+    (probe_failures.BacklogNotReached(2, 20), "the backlog reached only 2 of 20 jobs: let each job take longer"),
     (probe_failures.TooManyJobs(10), "the ledger is full after 10 jobs: submit fewer jobs per second"),
 ]
 EXAMPLES: Final = [failure for failure, _ in SENTENCES]

@@ -13,6 +13,7 @@ from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.reasons.sentences import describe, describe_explanation
 from raftchaos.model.state.coverage import Miss, MissCause
+from raftchaos.model.state.probe_failures import JobRefused
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack, unpack
 from tests.support.probe_results import STATUS_503
@@ -283,6 +284,38 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (
         assertions.LedgerLost("orders"),
         f"{UNVERIFIED_WRITES_TEXT}: a node that sent them was lost, along with its record of them",
+    ),
+    (observations.JobsNotReady("mail"), "the jobs of 'mail' cannot be tested: none has been submitted yet"),
+    (
+        assertions.JobsCounted("mail", 40, 3, 6.0, 2.5, 0.3, 7.0),
+        "all 40 accepted jobs of 'mail' were done once; the backlog was gone 2.5 s after the faults; the median delay "
+        "was 0.3 s, the longest 7.0 s; 3 more were refused",
+    ),
+    (
+        assertions.JobsCounted(
+            "mail",
+            *(40, 0, 60.2, 0.0, 0.3, 7.0),
+            not_done=assertions.DefectiveJobs(4, "a-7-j", -5.0, -4.2),
+            done_twice=assertions.DefectiveJobs(1, "a-6-j", -5.2, -5.2),
+        ),
+        "of 40 accepted jobs of 'mail', 4 were not done after 60 s (such as a-7-j, submitted at -5.0 to -4.2 s from "
+        "the end of the faults) and 1 was done twice (a-6-j, submitted at -5.2 s from the end of the faults)",
+    ),
+    (
+        assertions.JobsStillRefused("mail", 60.0, JobRefused("error: closed")),
+        "no job of 'mail' was accepted in the 60 s after the faults: the producer answered \"error: closed\"",
+    ),
+    (
+        assertions.JobsNotCounted("mail"),
+        "could not count the jobs of 'mail': the task ended too early, or a node that submitted them was lost",
+    ),
+    (
+        assertions.BacklogDrained("mail", 12.0, 10.0),
+        "the backlog of 'mail' was gone 12.0 s after the faults, expected within 10 s",
+    ),
+    (
+        assertions.BacklogNotDrained("mail", 4, 60.0, 10.0),
+        "the backlog of 'mail' still had 4 jobs 60 s after the faults, expected none after 10 s",
     ),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
