@@ -39,6 +39,7 @@ REPETITION_PARAMETERS: Final[tuple[tuple[str, str, Any], ...]] = (
 
 _SKIPPED_PROTOCOLS: Final = {
     OTHER_PROTOCOL_COUNTERS["websocket"]: "WebSocket",
+    OTHER_PROTOCOL_COUNTERS["amqp"]: "AMQP",
     OTHER_PROTOCOL_COUNTERS["redis"]: "Redis' protocol",
     OTHER_PROTOCOL_COUNTERS["kafka"]: "Kafka's protocol",
     OTHER_PROTOCOL_COUNTERS["mysql"]: "MySQL's protocol",

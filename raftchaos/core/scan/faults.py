@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from raftchaos.core.scan.learning import DistinctCall, RequestProfile
 from raftchaos.core.scan.trials import Procedure, Stage, Trial
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.scan.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
 from raftchaos.model.scan.trials import TrialFault
 
 HTTP_PROTOCOLS: Final = frozenset({CallProtocol.HTTP, CallProtocol.HTTP2, CallProtocol.GRPC})
@@ -22,6 +22,7 @@ _OVERLAP_DELAY_MS: Final = 30
 _ERROR_REPLIES: Final[dict[CallProtocol, tuple[str, dict[str, Any]]]] = {
     CallProtocol.HTTP: ("http_error", {"statusCode": 503}),
     CallProtocol.GRPC: ("grpc", {"status": "UNAVAILABLE"}),
+    CallProtocol.AMQP: ("amqp_error", {"error": "nack"}),
     CallProtocol.REDIS: ("redis_error", {"error": "loading"}),
     CallProtocol.POSTGRESQL: ("postgresql_error", {"error": "query_canceled"}),
     CallProtocol.MYSQL: ("mysql_error", {"error": "interrupted"}),
@@ -69,7 +70,8 @@ def single_failure(
 def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: str) -> list[Trial]:
     """Return the trials in which a call fails whenever it is tried: by a reset and, if possible, by an error reply."""
     faults = [fault_at(call, "reset_peer", {}, **selector)]
-    if call.protocol in _ERROR_REPLIES and call.kind in (CallKind.READ, CallKind.WRITE):
+    has_error_reply = call.protocol is not CallProtocol.AMQP or call.name == AMQP_PUBLISH_CALL
+    if call.protocol in _ERROR_REPLIES and call.kind in (CallKind.READ, CallKind.WRITE) and has_error_reply:
         fault_type, parameters = _ERROR_REPLIES[call.protocol]
         faults.append(fault_at(call, fault_type, parameters, **selector))
     needs_outcome = profile.writes or not profile.is_concurrent

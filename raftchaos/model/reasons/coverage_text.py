@@ -32,6 +32,9 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.AMBIGUOUS_LINE_BREAKS: _Wording("request", "after a message with ambiguous line breaks"),
     MissCause.HEAD_TOO_LONG: _Wording("request", "after a header section that is too long"),
     MissCause.NOT_HTTP_ANYMORE: _Wording("request", "after bytes that are not HTTP"),
+    MissCause.AMQP_FEATURE: _Wording(
+        "AMQP client", "that published in a transaction or did not support the cancellation of consumers"
+    ),
     MissCause.KAFKA_MESSAGE: _Wording("Kafka message", "of an unknown version or an excessive size"),
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"

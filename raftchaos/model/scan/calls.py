@@ -15,11 +15,17 @@ from raftchaos.records.record import Count, Finite, Record, Text
 CONNECT_CALL: Final = "connect"
 """The name of the call that stands for a new connection. A fault selects it only by this name, never by a pattern."""
 LOGIN_CALL: Final = "login"
-"""The name of the call that opens a PostgreSQL or MySQL session."""
+"""The name of the call that opens a PostgreSQL, MySQL or AMQP session."""
 TLS_HANDSHAKE_CALL: Final = "handshake"
 """The name of the call that sets up TLS which the proxy does not terminate."""
 OPAQUE_CALL: Final = "exchange"
 """The name of every call in a protocol that the proxy does not parse."""
+AMQP_PUBLISH_CALL: Final = "basic.publish"
+"""The name of the call that publishes an AMQP message. Its reply is the confirm, if the channel uses confirms."""
+AMQP_DELIVER_CALL: Final = "basic.deliver"
+"""The name of the call that delivers an AMQP message to a consumer. The delivery is the reply; there is no request."""
+AMQP_ACK_CALL: Final = "basic.ack"
+"""The name of the call with which a consumer acknowledges a delivery. It is itself a reply, and gets none."""
 
 
 class CallProtocol(StrEnum):
@@ -29,6 +35,8 @@ class CallProtocol(StrEnum):
     """HTTP/1.1, the only protocol on which faults such as `http_error` act."""
     HTTP2 = "http2"
     GRPC = "grpc"
+    AMQP = "amqp"
+    """AMQP 0-9-1, the protocol of RabbitMQ."""
     REDIS = "redis"
     POSTGRESQL = "postgresql"
     MYSQL = "mysql"

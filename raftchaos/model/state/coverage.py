@@ -39,6 +39,7 @@ class MissCause(StrEnum):
     AMBIGUOUS_LINE_BREAKS = "unfollowed_lines"
     HEAD_TOO_LONG = "unfollowed_long"
     NOT_HTTP_ANYMORE = "unfollowed_other"
+    AMQP_FEATURE = "unsupported_amqp"
     KAFKA_MESSAGE = "unfollowed_kafka"
     ALREADY_CONNECTED = "already_open"
     OUTBOUND_NOT_REDIRECTED = "escaped"
@@ -59,6 +60,7 @@ UNMATCHED_COUNTER: Final = "unmatched"
 """The counter of the connections, requests or pods to which a fault does not apply."""
 
 OTHER_PROTOCOL_COUNTERS: Final = {
+    "amqp": "skipped_amqp",
     "redis": "skipped_redis",
     "kafka": "skipped_kafka",
     "mysql": "skipped_mysql",

@@ -6,6 +6,7 @@ import hashlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from raftchaos.model.scan.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ class CallDescription(NamedTuple):
     idempotency_key: bytes = b""
     head: RequestHead | None = None
     """The head of an HTTP request, which the parameter `match` may refer to."""
+    reply_direction: int | None = DOWNSTREAM
+    """The direction of the reply, or None if there is none. It is UPSTREAM for a consumer's acknowledgment."""
 
 
 class ActiveCall:

@@ -166,7 +166,7 @@ class Pipeline:
             call = None  # `100 Continue` is not the reply. The client needs it in order to finish its request.
         else:
             call = exchange.call
-        if call is not None and direction == DOWNSTREAM:
+        if call is not None and direction == call.description.reply_direction:
             call.undelivered_bytes += len(data)
         self._feed_stages(0, direction, exchange, call, now, data, now, out)
 
@@ -249,7 +249,7 @@ class Pipeline:
                     queue.push(chunk_at, chunk, exchange, call)
             return
         if not self.eof_sent[direction]:
-            if call is not None and direction == DOWNSTREAM:
+            if call is not None and direction == call.description.reply_direction:
                 call.undelivered_bytes -= len(data)
             self._send(direction, data, now, out)
 

@@ -35,17 +35,18 @@ _MAX_RECENT_KEYS: Final = 1024
 class LoseReplyToxic(ConnectionToxic["LoseReply"]):
     """Withholds the reply to one call, and then ends the connection."""
 
-    __slots__ = ("_has_lost_data", "_wait_seconds")
+    __slots__ = ("_has_lost_data", "_reply_direction", "_wait_seconds")
 
     may_close: ClassVar[bool] = True
 
-    def __init__(self, fault: LoseReply, connection_number: int) -> None:
+    def __init__(self, fault: LoseReply, connection_number: int, reply_direction: int | None) -> None:
         super().__init__(fault, connection_number)
+        self._reply_direction = reply_direction
         self._has_lost_data = False
         self._wait_seconds = _MAX_REPLY_SECONDS  # How long to wait for the rest of the reply.
 
     def shapes(self, direction: int) -> bool:
-        return direction == DOWNSTREAM
+        return direction == self._reply_direction
 
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if not self._has_lost_data:
@@ -94,7 +95,11 @@ class LoseReply(ConnectionFault):
 
     def can_affect(self, call: CallDescription) -> bool:
         """Spare handshakes unless they are named, so that a client on a new connection gets as far as its real call."""
+        if call.reply_direction is None:
+            return False
         return call.kind is not CallKind.HANDSHAKE or self.selects_calls_by_name
 
     def affect_connection(self, connection_number: int, client: ClientInfo, now: float) -> LoseReplyToxic:
-        return LoseReplyToxic(self, connection_number)
+        call = client.current_call
+        reply_direction = DOWNSTREAM if call is None else call.description.reply_direction
+        return LoseReplyToxic(self, connection_number, reply_direction)

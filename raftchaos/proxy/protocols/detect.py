@@ -16,6 +16,8 @@ from typing import Final
 from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.protocols.amqp.codec import PROTOCOL_HEADER as AMQP_HEADER
+from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http2.codec import PREFACE, may_be_server_preface
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
@@ -37,6 +39,7 @@ _MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL
 """The server's initial handshake packet: protocol version 10, followed by the server's version string."""
 
 _SIGNATURES: Final[tuple[tuple[str, int, re.Pattern[bytes], Callable[[Pipeline], ProtocolFilter]], ...]] = (
+    ("amqp", UPSTREAM, re.compile(re.escape(AMQP_HEADER)), AmqpFilter),
     ("redis", UPSTREAM, _REDIS_COMMAND, RedisFilter),
     ("kafka", UPSTREAM, _KAFKA_REQUEST, KafkaFilter),
     ("postgresql", UPSTREAM, _POSTGRESQL_STARTUP, PostgresFilter),

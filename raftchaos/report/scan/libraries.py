@@ -237,6 +237,15 @@ _PROTOCOLS: Final = {
             batching=_SQL_BATCHING,
         ),
     ),
+    "amqp": _Protocol(
+        (),
+        ClientAdvice(
+            timeout="Limit the wait for a confirm. Heartbeats do not help while the broker blocks publishers.",
+            reconnect="Open a new connection and channel after either has closed: pika and amqplib do not do that.",
+            exit="Handle the `error` and `close` events of the connection and of each channel.",
+            duplicate_write="Give each message an ID, and let consumers skip the IDs that they have processed.",
+        ),
+    ),
     "http": _Protocol(
         _HTTP_LIBRARIES,
         ClientAdvice(duplicate_write="Create the `Idempotency-Key` once, and send it with every attempt."),

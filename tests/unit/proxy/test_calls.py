@@ -6,6 +6,7 @@ import random
 from dataclasses import dataclass
 
 import pytest
+from pamqp.commands import Basic
 
 from raftchaos import limits
 from raftchaos.errors import RaftchaosError
@@ -18,6 +19,7 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.protocols.http2 import codec as http2
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.protocols.sql_calls import describe_statement
+from tests.support.protocols import amqp_wire
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
@@ -106,6 +108,13 @@ CONVERSATIONS = [
         [grpc_reply(stream_id) for stream_id in (1, 3, 5)],
     ),
     Conversation(
+        CallProtocol.AMQP,
+        "basic.publish",
+        amqp_wire.opening(),
+        [amqp_wire.publish()] * 3,
+        [amqp_wire.encode(Basic.Ack(tag)) for tag in (1, 2, 3)],
+    ),
+    Conversation(
         CallProtocol.REDIS,
         "INCR",
         [(UPSTREAM, redis_command(b"PING")), (DOWNSTREAM, b"+PONG\r\n")],
@@ -157,7 +166,7 @@ CONVERSATIONS = [
         [tls_record(23, bytes(30))] * 3,
     ),
 ]
-HTTP, GRPC, REDIS, POSTGRESQL, MYSQL, KAFKA, TCP, TLS = CONVERSATIONS
+HTTP, GRPC, AMQP, REDIS, POSTGRESQL, MYSQL, KAFKA, TCP, TLS = CONVERSATIONS
 every_protocol = pytest.mark.parametrize("conversation", CONVERSATIONS, ids=lambda conversation: conversation.protocol)
 
 
@@ -265,7 +274,7 @@ def test_latency_delays_each_call_once(conversation: Conversation) -> None:
     assert (effect["touched"], effect["delayedMs"]) == (3, 3000)
 
 
-@pytest.mark.parametrize("conversation", [HTTP, GRPC, REDIS, POSTGRESQL, KAFKA], ids=lambda item: item.protocol)
+@pytest.mark.parametrize("conversation", [HTTP, GRPC, AMQP, REDIS, POSTGRESQL, KAFKA], ids=lambda item: item.protocol)
 @pytest.mark.parametrize("seed", range(5))
 def test_pipelined_calls_are_told_apart_in_any_chunking(
     conversation: Conversation, seed: int, recorder: CallRecorder

@@ -252,6 +252,7 @@ class Http1Filter(Http1Tracker):
         if self._filter is not None:
             self._filter.send_due(now, out)
             self.pending_replies = self._filter.delayed_count
+            self.close_mode = self._filter.close_mode or self.close_mode
         exchanges = self._exchanges
         pipeline = self._pipeline
         while exchanges and exchanges[0].local_reply is not None and not self.is_closing:

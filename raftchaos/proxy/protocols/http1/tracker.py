@@ -24,6 +24,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.detect import detect_protocol
 from raftchaos.proxy.protocols.http1.framing import (
@@ -403,6 +404,8 @@ class Http1Tracker:
             if isinstance(self._filter, RequestResponseFilter):
                 self.add_protocol_note(self._filter.protocol, self._filter.unparsable_counter)
                 self._is_subscriber = self._filter.unparsable_counter == SUBSCRIBED_COUNTER
+            elif isinstance(self._filter, AmqpFilter):
+                self.add_protocol_note(self._filter.protocol, MissCause.UNKNOWN_BYTES)
             self._filter = None
 
     def _switch_protocols(self, fragment: MessageFragment) -> bytes:

@@ -1,0 +1,55 @@
+"""Describes AMQP methods as calls, under the names that the specification gives them, such as `queue.declare`.
+
+The reply to a publish is its confirm. Two kinds of call consist of a reply alone: a delivery, which answers an earlier
+`basic.consume`, and an acknowledgment, with which the client answers a delivery.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from typing import Final
+
+from pamqp import commands
+from pamqp.base import Frame as Method
+from pamqp.commands import Basic, Confirm, Connection, Tx
+
+from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+
+LOGIN: Final = CallDescription(CallProtocol.AMQP, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
+"""The call that lasts from the protocol header to `connection.open-ok`."""
+ACKNOWLEDGMENTS: Final = (Basic.Ack, Basic.Nack, Basic.Reject)
+
+_KIND_BY_METHOD: Final[dict[type[Method], CallKind]] = {
+    **dict.fromkeys((commands.Channel.Open, Confirm.Select, Tx.Select), CallKind.HANDSHAKE),
+    **dict.fromkeys((Basic.Publish, *ACKNOWLEDGMENTS), CallKind.WRITE),
+    Basic.Get: CallKind.READ,
+    Basic.Deliver: CallKind.BLOCKING,
+    Tx.Commit: CallKind.COMMIT,
+    Tx.Rollback: CallKind.ROLLBACK,
+}
+_WORD_BOUNDARY: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
+
+
+@functools.cache
+def describe_method(method_class: type[Method], *, has_reply: bool, in_transaction: bool) -> CallDescription:
+    """Return the description of the call that a method starts."""
+    kind = _KIND_BY_METHOD.get(method_class, CallKind.CONTROL)
+    reply_direction = DOWNSTREAM if has_reply else None
+    return CallDescription(
+        CallProtocol.AMQP,
+        _WORD_BOUNDARY.sub("-", method_class.name).lower(),
+        kind,
+        is_idempotent=method_class is not Basic.Publish,
+        in_transaction=in_transaction and kind in (CallKind.WRITE, CallKind.COMMIT, CallKind.ROLLBACK),
+        reply_direction=UPSTREAM if method_class in ACKNOWLEDGMENTS else reply_direction,
+    )
+
+
+def client_library(login: Connection.StartOk) -> bytes:
+    """Return the name and version that a client gives for itself, or b"" if it gives none."""
+    properties = login.client_properties or {}
+    values = [properties.get("product"), properties.get("version")]
+    return " ".join(value for value in values if isinstance(value, str)).encode()
