@@ -97,7 +97,7 @@ async def run(rounds: int, commands: int) -> None:
                     ports[name] = sock.getsockname()[1]
                     await process.add_proxy(ProxySpec(name, f"127.0.0.1:{ports[name]}", f"127.0.0.1:{service}"), sock)
                 results = {"no fault": [await measure(ports, commands, b"+OK") for _ in range(rounds)]}
-                parameters = {"error": "readonly"}
+                parameters = {"error": "readonly", "match": {"command": ["set"]}}
                 await process.inject(FaultSpec("bench", "redis_error", "redis", parameters, 1, clock.boot() + 600))
                 results["redis_error"] = [await measure(ports, commands, b"-READONLY") for _ in range(rounds)]
             finally:

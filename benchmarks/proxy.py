@@ -89,7 +89,7 @@ class Refusal(NamedTuple):
 
 REFUSALS = (
     Refusal("http_error", {"statusCode": 503, "match": {"path": ["/item/*"]}}, REQUEST_WITH_ID, b" 503 "),
-    Refusal("redis_error", {"error": "readonly"}, REDIS_SET, b"-READONLY"),
+    Refusal("redis_error", {"error": "readonly", "match": {"command": ["set"]}}, REDIS_SET, b"-READONLY"),
     Refusal(
         "postgresql_error",
         {"error": "serialization_failure"},

@@ -58,22 +58,23 @@ class TextTooLongError(Refused):
 class Glob:
     """A pattern in which each `*` matches zero or more characters. Matching takes linear time."""
 
-    __slots__ = ("_literals",)
+    __slots__ = ("_first", "_last", "_middle")
 
     def __init__(self, pattern: str) -> None:
-        self._literals = pattern.split("*")
+        self._first, *self._middle = pattern.split("*")
+        self._last = self._middle.pop() if self._middle else None  # None if the pattern has no `*`.
 
     def matches(self, text: str) -> bool:
         """Return whether the whole text matches."""
-        first, *middle = self._literals
-        if not middle:
+        first = self._first
+        last = self._last
+        if last is None:
             return text == first
-        last = middle.pop()
-        if not text.startswith(first) or len(text) < len(first) + len(last) or not text.endswith(last):
-            return False
         position = len(first)
         end = len(text) - len(last)
-        for literal in middle:
+        if end < position or not text.startswith(first) or not text.endswith(last):
+            return False
+        for literal in self._middle:
             index = text.find(literal, position, end)
             if index < 0:
                 return False

@@ -7,42 +7,44 @@ service to the client. Each direction has a *source* socket that is read and a *
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 UPSTREAM: Final = 0
 DOWNSTREAM: Final = 1
 
 
-class Connect(NamedTuple):
+class Connect(Struct, frozen=True):
     """Connect to the service. Nothing is read from the client until the connection is established."""
 
 
-class Send(NamedTuple):
+class Send(Struct, frozen=True):
     """Write `data` to the destination of `direction`."""
 
     direction: int
     data: bytes
 
 
-class Shutdown(NamedTuple):
+class Shutdown(Struct, frozen=True):
     """Half-close the destination of `direction` once the data of earlier `Send` commands has been written."""
 
     direction: int
 
 
-class Pause(NamedTuple):
+class Pause(Struct, frozen=True):
     """Stop reading from the source of `direction`."""
 
     direction: int
 
 
-class Resume(NamedTuple):
+class Resume(Struct, frozen=True):
     """Resume reading from the source of `direction`."""
 
     direction: int
 
 
-class Wake(NamedTuple):
+class Wake(Struct, frozen=True):
     """Call `Engine.on_wake` at the time `at` (CLOCK_BOOTTIME seconds).
 
     If several `Wake` commands are pending, only the earliest time counts.
@@ -51,11 +53,11 @@ class Wake(NamedTuple):
     at: float
 
 
-class Close(NamedTuple):
+class Close(Struct, frozen=True):
     """Close both sockets once the data of earlier `Send` commands has been written."""
 
 
-class Reset(NamedTuple):
+class Reset(Struct, frozen=True):
     """Close both sockets immediately with a TCP reset. Unsent data is lost."""
 
 

@@ -53,6 +53,7 @@ class Engine:
         "_pipeline",
         "_stats",
         "_wake_at",
+        "acts_on_bytes_only",
         "is_ended",
         "is_passive",
         "supports_half_close",
@@ -70,6 +71,8 @@ class Engine:
         self._client_gave_up = False
         self._linger_until = NEVER  # When closing, wait until this time for the client to close first.
         self._wake_at = NEVER  # The time that the last Wake command requested.
+        self.acts_on_bytes_only = False
+        """Whether there are toxics, and all of them treat the connection as a plain byte stream."""
         self.is_ended = False
         self.supports_half_close = True
         """Whether each direction can end on its own. With TLS, both end together."""
@@ -278,9 +281,10 @@ class Engine:
         - Whether the connection's bytes need no parsing at all.
         - The opaque timer, or None if it is not in use.
         """
-        is_idle = self.is_passive and not self.is_ended and self._http_filter.is_idle()
-        needs_no_parsing = self.is_passive and self._http_filter.is_opaque()
-        return is_idle, needs_no_parsing, self._pipeline.opaque_timer
+        http_filter = self._http_filter
+        if http_filter.non_http_counter:
+            return False, self.is_passive and http_filter.is_opaque(), self._pipeline.opaque_timer
+        return self.is_passive and not self.is_ended and http_filter.is_idle(), False, self._pipeline.opaque_timer
 
     # ---- Support for the fast path with faults that only delay data
 
@@ -368,6 +372,7 @@ class Engine:
             self._apply_close_request(toxic, now, out)
             if self.is_ended:
                 return
+        self.acts_on_bytes_only = self._chain.acts_on_bytes_only
         self._http_filter.set_toxics(self._chain.toxics, now, out)
         self._pipeline.set_toxics(self._chain.toxics, now, out)
 
@@ -388,7 +393,7 @@ class Engine:
             self._close(http_filter.close_mode, out)
             if self._has_ended():
                 return
-        next_due_at = pipeline.next_due_at()
+        next_due_at = pipeline.next_due_at() if pipeline.has_stages else NEVER
         pause_flags = http_filter.backpressure()
         if next_due_at <= now or True in pause_flags or pipeline.needs_attention():
             self._flush_pipeline(now, *pause_flags, out)
@@ -402,7 +407,10 @@ class Engine:
                 calls.on_connection_lost()
             else:
                 calls.end_delivered_calls()
-        self._update_passive()
+        if self._chain.toxics:
+            self.is_passive = False
+        else:
+            self._update_passive()
         self._schedule_wake(next_due_at, out)
 
     def _flush_pipeline(self, now: float, pause_upstream: bool, pause_downstream: bool, out: list[Command]) -> None:
@@ -459,7 +467,8 @@ class Engine:
             self._http_filter.is_closing = True
 
     def _schedule_wake(self, earliest: float, out: list[Command]) -> None:
-        earliest = min(earliest, self._chain.silence_deadline)
+        if self._chain.kubelet_detector is not None:
+            earliest = min(earliest, self._chain.silence_deadline)
         if self._http_filter.pending_replies or self._linger_until != NEVER:
             earliest = min(earliest, self._http_filter.next_deadline(), self._linger_until)
         for toxic in self._chain.closing_toxics:

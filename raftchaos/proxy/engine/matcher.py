@@ -22,6 +22,7 @@ from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.safe_regex import Glob
 
 _TRACEPARENT: Final = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)")
+_PERCENT_SIGN: Final = ord("%")
 
 RequestPredicate = Callable[[RequestHead], bool]
 """A function that returns whether a request matches one field of a matcher."""
@@ -74,7 +75,10 @@ class Matcher:
 
     def matches_request(self, head: RequestHead) -> bool:
         """Return whether a request matches, ignoring conditions on its response."""
-        return not self._predicates or all(predicate(head) for predicate in self._predicates)
+        for predicate in self._predicates:  # noqa: SIM110 - runs for each request, and is twice as fast as all()
+            if not predicate(head):
+                return False
+        return True
 
     def matches_response(self, status: int) -> bool:
         """Return whether a response with this status matches."""
@@ -137,7 +141,11 @@ def compile_globs(patterns: Sequence[str] | None) -> list[Glob]:
 
 
 def _any_matches(patterns: Sequence[Glob], texts: Sequence[str]) -> bool:
-    return any(pattern.matches(text) for pattern in patterns for text in texts)
+    for pattern in patterns:
+        for text in texts:
+            if pattern.matches(text):
+                return True
+    return False
 
 
 def path_of(head: RequestHead) -> str:
@@ -145,7 +153,8 @@ def path_of(head: RequestHead) -> str:
     target = head.target
     if not target.startswith(b"/") and b"://" in target:  # The absolute form (RFC 9112, 3.2.2).
         target = b"/" + target.partition(b"://")[2].partition(b"/")[2]
-    return unquote_to_bytes(target.partition(b"?")[0]).decode("utf-8", "replace")
+    path = target.partition(b"?")[0]
+    return (unquote_to_bytes(path) if _PERCENT_SIGN in path else path).decode("utf-8", "replace")
 
 
 def header_values(head: RequestHead, name: str) -> list[str]:

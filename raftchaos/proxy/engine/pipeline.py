@@ -28,6 +28,7 @@ from raftchaos.proxy.stats.command_timer import CommandTimer
 
 DIRECTIONS = (UPSTREAM, DOWNSTREAM)
 _EOF_CHUNK = b""
+_MAX_MERGED_BYTES = 16 * 1024  # Beyond this size, copying the data again costs more than it saves.
 
 
 class PipelineStage:
@@ -56,6 +57,7 @@ class Pipeline:
         "close_mode",
         "command_timer",
         "eof_sent",
+        "has_stages",
         "input_ended",
         "opaque_timer",
         "preshaped_chunks",
@@ -70,6 +72,8 @@ class Pipeline:
         # The close mode that was passed to `cut`, if any.
         self._cut_modes: list[CloseMode | None] = [None, None]
         self._stages: list[list[PipelineStage]] = [[], []]
+        self.has_stages = False
+        """Whether either direction has a stage. If not, no data is ever queued."""
         self.input_ended = [False, False]
         """Whether a direction accepts no more data. Queued data is still sent."""
         self.resets_client = False
@@ -88,8 +92,7 @@ class Pipeline:
     def is_idle(self) -> bool:
         """Return whether no data is queued and no direction has ended or is paused."""
         return not (
-            self.has_queued_data(UPSTREAM)
-            or self.has_queued_data(DOWNSTREAM)
+            (self.has_stages and (self.has_queued_data(UPSTREAM) or self.has_queued_data(DOWNSTREAM)))
             or True in self.input_ended
             or True in self._paused
         )
@@ -98,6 +101,8 @@ class Pipeline:
         """Return whether `advance` has work even if no data is due: an EOF, a pause or a full queue."""
         if True in self.input_ended or True in self._paused:
             return True
+        if not self.has_stages:
+            return False
         for stages in self._stages:
             for stage in stages:
                 if stage.queue.queued_bytes and stage.queue.is_full(stage.buffer_limit):
@@ -132,6 +137,7 @@ class Pipeline:
                 for toxic in shaping_toxics
             ]
             self._stages[direction] = stages
+            self.has_stages = any(self._stages)
             for old_index, stage in reversed(list(enumerate(old_stages))):
                 if stage not in stages:
                     preceding_stage = next(
@@ -199,7 +205,18 @@ class Pipeline:
         if direction == DOWNSTREAM and self.opaque_timer is not None:
             self.record_response_data(data, now)
             if self.command_timer is not None:
-                self.command_timer.on_sent(now, all_responses=not self.has_queued_data(DOWNSTREAM))
+                is_holding_data = self.has_stages and self.has_queued_data(DOWNSTREAM)
+                self.command_timer.on_sent(now, all_responses=not is_holding_data)
+        # Each `Send` costs a system call, so small ones are merged, unless a stage may have split the data on purpose.
+        if out and not self._stages[direction]:
+            previous = out[-1]
+            if (
+                type(previous) is Send
+                and previous.direction == direction
+                and len(previous.data) + len(data) <= _MAX_MERGED_BYTES
+            ):
+                out[-1] = Send(direction, previous.data + data)
+                return
         out.append(Send(direction, data))
 
     def record_response_data(self, data: bytes, now: float) -> None:
@@ -332,3 +349,4 @@ class Pipeline:
             for stage in stages:
                 stage.queue.flush()
         self._stages = [[], []]
+        self.has_stages = False

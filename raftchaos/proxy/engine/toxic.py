@@ -21,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
 
-from msgspec import convert
+from msgspec import Struct, convert
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
@@ -83,7 +83,7 @@ class ClientInfo(NamedTuple):
         return None if self.calls is None else self.calls.current[UPSTREAM]
 
 
-class FaultResponse(NamedTuple):
+class FaultResponse(Struct, frozen=True):
     """A response that a fault sends in place of the service."""
 
     data: bytes

@@ -17,6 +17,8 @@ from typing import Final
 from urllib.parse import unquote_to_bytes
 from zlib import crc32
 
+from msgspec.structs import replace
+
 from raftchaos.core.explore.messages import TrialToken
 from raftchaos.proxy.protocols.http1.parser import HeaderFields, RequestHead
 
@@ -123,8 +125,7 @@ class TrialHeaderCodec:
             fields = fields[:begin] + self._append_member(match[1], member) + fields[end:]
         else:
             fields = b"%s%s: %s\r\n\r\n" % (fields[:-2], self._header, member)
-        # This is faster than `head._replace(fields=fields)`.
-        return RequestHead(head.method, head.target, head.version, fields, *head[4:])
+        return replace(head, fields=fields)
 
     def _append_member(self, value: bytes, member: bytes) -> bytes:
         if not value.strip():
@@ -140,9 +141,9 @@ class TrialHeaderCodec:
         if not (values and any(map(self._mentions_key, values))):
             return head
         if isinstance(head.fields, bytes):
-            return head._replace(fields=self._header_line.sub(self._strip_line, head.fields))
+            return replace(head, fields=self._header_line.sub(self._strip_line, head.fields))
         remaining = ((name, self._strip_value(value) if name == self._header else value) for name, value in head.fields)
-        return head._replace(fields=tuple((name, value) for name, value in remaining if value or name != self._header))
+        return replace(head, fields=tuple((name, value) for name, value in remaining if value or name != self._header))
 
     def _strip_line(self, line: re.Match[bytes]) -> bytes:
         if not self._mentions_key(line[1]):

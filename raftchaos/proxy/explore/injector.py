@@ -24,7 +24,6 @@ from raftchaos.proxy.engine.toxic import ClientInfo, FaultResponse, TimedChunks,
 from raftchaos.proxy.explore.baggage import ALTERED_TOKEN, TrialHeaderCodec
 from raftchaos.proxy.explore.candidates import RequestFaults
 from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import match_complete_response
 from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 
@@ -231,12 +230,8 @@ class _TrialInjectorToxic(Toxic):
             for index, (_, data, chunk_exchange, _) in enumerate(queue.chunks)
             if chunk_exchange is exchange
         )
-        # This is None if the whole response arrived in one piece, because its head is then not parsed.
         response = exchange.response
-        starts_with_head = (
-            match_complete_response(data) if response is None else response.well_formed and data == response.fields
-        )
-        if starts_with_head:
+        if response is not None and response.well_formed and data[: len(response.fields)] == response.fields:
             head_size = data.index(b"\r\n\r\n") + 4
             head = MutableHead(data[:head_size])
             head.set(b"Connection", b"close")

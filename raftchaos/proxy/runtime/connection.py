@@ -190,8 +190,10 @@ class ProxyConnection:
         if not engine.is_passive:
             self._owner.check_lease(now)
             delay_path = self._fast_path.delay_path
-            if transport is not None and (
-                delay_path.try_request(data, now) if direction == UPSTREAM else delay_path.try_response(data, now)
+            if (
+                engine.acts_on_bytes_only
+                and transport is not None
+                and (delay_path.try_request(data, now) if direction == UPSTREAM else delay_path.try_response(data, now))
             ):
                 return
         self._fast_path.catch_up()

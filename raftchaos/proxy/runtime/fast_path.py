@@ -250,6 +250,7 @@ class ExchangeBatch:
                 stats.current_second.record_request_line(line, status, responded_at - requested_at)
             else:
                 fast_path.replay((UPSTREAM, request, requested_at), (DOWNSTREAM, response, responded_at))
+                fast_path.refresh()
 
 
 class FastPath:
@@ -339,16 +340,17 @@ class FastPath:
 
     def replay(self, *reads: tuple[int, bytes, float]) -> None:
         """Pass already forwarded data to the engine. Each read is a tuple of direction, data and arrival time."""
-        self._engine.skip_exchanges(self.skipped_exchanges)
-        self.skipped_exchanges = 0
+        if self.skipped_exchanges:
+            self._engine.skip_exchanges(self.skipped_exchanges)
+            self.skipped_exchanges = 0
         try:
             for direction, data, at in reads:
                 if direction == UPSTREAM:
                     self.stats.bytes_up += len(data)
                 else:
                     self.stats.bytes_down += len(data)
-                self._owner.execute(self._engine.replay_forwarded(direction, data, at))
-            self.refresh()
+                if commands := self._engine.replay_forwarded(direction, data, at):
+                    self._owner.execute(commands)
         except Exception:  # A bug on one connection must not stop the rest of the batch.
             log.exception("closing a connection after an error while parsing its traffic")
             self._owner.abort()

@@ -83,7 +83,7 @@ class CommandTimer:
         responses = self._unsent_responses
         if not responses:
             return
-        *_, oldest_response_time = responses[0]
+        _, _, _, oldest_response_time = responses[0]
         while responses:
             name, requested_at, failed, responded_at = responses[0]
             if not all_responses and responded_at != oldest_response_time:

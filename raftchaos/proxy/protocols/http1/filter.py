@@ -93,6 +93,8 @@ class Http1Filter(Http1Tracker):
     def _flush_unneeded_partials(self, now: float, out: list[Command]) -> None:
         """Relay the incomplete heads that no toxic needs to see."""
         requests = self._requests
+        if not (requests.buffer or self._responses.buffer or self._filter):
+            return
         if requests.awaits_upgrade:
             # The buffer holds data that the client sent after an upgrade request. The server may need that data before
             # it responds, so hold it back only if it consists of WebSocket frames and a toxic acts on frames.
@@ -124,6 +126,12 @@ class Http1Filter(Http1Tracker):
         self._flushed_bytes[direction] = len(buffer)
         self._pipeline.emit(direction, exchange, buffer[sent_length:], now, out)
 
+    def _take_flushed_bytes(self, direction: int, data: bytes) -> int:
+        """Return how many bytes at the start of a fragment were relayed earlier, as part of an incomplete head."""
+        count = min(self._flushed_bytes[direction], len(data))
+        self._flushed_bytes[direction] -= count
+        return count
+
     # ---- Data from the client
 
     def on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
@@ -136,7 +144,7 @@ class Http1Filter(Http1Tracker):
         needs_fragments = bool(self.request_toxics) or self._calls.is_active
         exchange = self._requests.read_single(data, allow_body=not needs_fragments)
         if exchange is not None and needs_fragments:
-            self._on_request_fragment(MessageFragment(HEAD, exchange, data, True), now, out)
+            self._on_request_fragment(MessageFragment(HEAD, exchange, data, exchange.request_complete), now, out)
             return
         if exchange is not None:
             self._start_exchange(exchange, now)
@@ -163,8 +171,7 @@ class Http1Filter(Http1Tracker):
     def _on_request_fragment(self, fragment: MessageFragment, now: float, out: list[Command]) -> None:
         exchange = fragment.exchange
         data = fragment.data
-        already_sent = min(self._flushed_bytes[UPSTREAM], len(data))
-        self._flushed_bytes[UPSTREAM] -= already_sent
+        already_sent = self._flushed_bytes[UPSTREAM] and self._take_flushed_bytes(UPSTREAM, data)
         if fragment.kind == RAW:
             self._leave_http(UPSTREAM, data, already_sent, now, out)
             return
@@ -204,10 +211,12 @@ class Http1Filter(Http1Tracker):
         for toxic in self.request_toxics:
             reply = toxic.on_request(exchange, now)
             if reply is not None:
-                exchange.local_reply, exchange.local_reply_at = reply
+                exchange.local_reply = reply.data
+                exchange.local_reply_at = reply.at
                 exchange.replying_toxic = toxic
                 exchange.is_affected = True
-                self._calls.mark_affected(exchange.call, toxic)
+                if exchange.call is not None:
+                    self._calls.mark_affected(exchange.call, toxic)
                 self.pending_replies += 1
                 self._requests.is_paused = exchange.request_complete and exchange.local_reply_at > 0
                 return
@@ -340,8 +349,7 @@ class Http1Filter(Http1Tracker):
         if self.non_http_counter:
             self._on_non_http_data(DOWNSTREAM, data, now, out)
             return
-        already_sent = min(self._flushed_bytes[DOWNSTREAM], len(data))
-        self._flushed_bytes[DOWNSTREAM] -= already_sent
+        already_sent = self._flushed_bytes[DOWNSTREAM] and self._take_flushed_bytes(DOWNSTREAM, data)
         if fragment.kind == RAW:
             self._leave_http(DOWNSTREAM, data, already_sent, now, out)
             return
@@ -401,19 +409,22 @@ class Http1Filter(Http1Tracker):
         """Forward data of another protocol. Its first `already_sent` bytes were relayed earlier and are only parsed."""
         if direction == UPSTREAM and self.unparsed_counter:
             self._count_unparsed_requests(data)
-        self._observe_non_http(direction, data[:already_sent], now)
+        whole_data = data
+        if already_sent:
+            self._observe_non_http(direction, data[:already_sent], now)
+            data = data[already_sent:]
         protocol_filter = self._filter
         if protocol_filter is None:
             if direction == UPSTREAM and self._pipeline.opaque_timer is not None:
-                self._pipeline.opaque_timer.on_client_data(data[already_sent:], now)
-            if self._calls.is_active and data:
+                self._pipeline.opaque_timer.on_client_data(data, now)
+            if self._calls.is_active and whole_data:
                 if direction == DOWNSTREAM:
                     report_opaque_reply(self._calls, now)
                 elif not self._is_subscriber:
-                    report_opaque_request(self._calls, data, now)
-            self._pipeline.emit(direction, None, data[already_sent:], now, out)
+                    report_opaque_request(self._calls, whole_data, now)
+            self._pipeline.emit(direction, None, data, now, out)
             return
-        protocol_filter.on_data(direction, data[already_sent:], now, out)
+        protocol_filter.on_data(direction, data, now, out)
         self.pending_replies = protocol_filter.delayed_count
         self.close_mode = protocol_filter.close_mode or self.close_mode
         if protocol_filter.is_unparsable:
@@ -465,7 +476,7 @@ class Http1Filter(Http1Tracker):
 
     def record_delivered(self, now: float) -> None:
         """Record the exchanges whose responses have been completely sent to the client."""
-        oldest_queued = self._pipeline.oldest_queued_exchange(DOWNSTREAM)
+        oldest_queued = self._pipeline.oldest_queued_exchange(DOWNSTREAM) if self._pipeline.has_stages else None
         while self.undelivered_exchanges and (
             oldest_queued is None or oldest_queued.number > self.undelivered_exchanges[0].number
         ):

@@ -14,24 +14,28 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import ClassVar, Final, NamedTuple
+from typing import ClassVar, Final
+
+from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.protocols.http1.parser import (
     HEAD_END,
+    STATUSES_WITHOUT_BODY,
     AmbiguousLengthError,
     AmbiguousLineEndingError,
     Body,
+    FixedLengthBody,
     HeadTooLongError,
     HttpParseError,
     RequestHead,
     ResponseHead,
-    match_complete_response,
     may_begin_request,
     parse_request,
     parse_response,
     parse_simple_request,
+    parse_simple_response,
     request_body,
     response_body,
     skip_proxy_protocol_header,
@@ -121,7 +125,7 @@ class Exchange:
         """The toxic applied to this request by exploration (the automatic search for harmful faults), or None."""
 
 
-class MessageFragment(NamedTuple):
+class MessageFragment(Struct, frozen=True):
     """Consecutive bytes of one message.
 
     The first fragment of a request or of a final response has the kind `HEAD` and contains the entire head. All other
@@ -187,12 +191,12 @@ class RequestReader:
         return not (self.buffer or self.body is not None or self.is_paused or self.is_unparsable)
 
     def read_single(self, data: bytes, *, allow_body: bool = True) -> Exchange | None:
-        """Return a new exchange if `data` is exactly one simple request. This shortcut handles most requests.
+        """Return a new exchange if `data` is the head of a simple request, followed by no more than its body.
 
-        If the result is None, nothing was consumed and the caller must use `feed`.
+        This shortcut handles most requests. If the result is None, nothing was consumed and the caller must use `feed`.
 
         Args:
-            allow_body: Whether to accept a request that has a body.
+            allow_body: Whether `data` may contain bytes of the body.
         """
         if (
             self.buffer
@@ -203,12 +207,19 @@ class RequestReader:
         ):
             return None
         head = parse_simple_request(data)
+        if head is None:
+            return None
         # `head.fields` holds the raw bytes of the head, and `head.length` is the length of the body.
-        if head is None or len(head.fields) + head.length != len(data) or (head.length and not allow_body):
+        body_bytes = len(data) - len(head.fields)
+        if body_bytes > (head.length if allow_body else 0):
             return None
         self.current_exchange = exchange = Exchange(self.request_count, head)
         self.request_count += 1
-        exchange.request_complete = True
+        if body_bytes < head.length:
+            self.body = FixedLengthBody(head.length - body_bytes)
+            self._awaits_continue = False
+        else:
+            exchange.request_complete = True
         return exchange
 
     def feed(self, data: bytes) -> Iterator[MessageFragment]:
@@ -352,7 +363,7 @@ class ResponseReader:
         )
 
     def read_single(self, data: bytes) -> bool:
-        """Consume `data` if it is exactly one simple response or lies within a fixed-length body.
+        """Consume `data` if it lies within one simple response of known length, and contains no incomplete head.
 
         This shortcut handles most responses. If it returns True and `body` is None, the response has ended and the
         caller must remove the oldest exchange from the queue. If it returns False, the caller must use `feed`.
@@ -372,11 +383,18 @@ class ResponseReader:
         # In responses to these methods, Content-Length does not give the length of a body that follows.
         if oldest_exchange.head.method in ("HEAD", "CONNECT"):
             return False
-        status = match_complete_response(data)
-        if status:
-            oldest_exchange.status = status
-            self._may_get_last_chunk = False
-        return status > 0
+        head = parse_simple_response(data)
+        if head is None:
+            return False
+        length = 0 if head.status in STATUSES_WITHOUT_BODY else head.length
+        if length is None or (missing_bytes := len(head.fields) + length - len(data)) < 0:
+            return False
+        oldest_exchange.response = head
+        oldest_exchange.status = head.status
+        self._may_get_last_chunk = False
+        if missing_bytes:
+            self.body = FixedLengthBody(missing_bytes)
+        return True
 
     def feed(self, data: bytes) -> Iterator[MessageFragment]:
         """Yield the fragments of `data`, and keep any incomplete head in `buffer`."""

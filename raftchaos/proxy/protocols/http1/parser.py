@@ -17,7 +17,9 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Protocol
+
+from msgspec import Struct
 
 from raftchaos import limits
 
@@ -67,7 +69,7 @@ _match_simple_request: Final = re.compile(
 _match_simple_response: Final = re.compile(
     rb"HTTP/1\.[01] ([2-5][0-9][0-9])(?: [ -~]*+)?\r\n" + _SIMPLE_HEADER_SECTION
 ).match
-_STATUSES_WITHOUT_BODY: Final = (b"204", b"304")
+STATUSES_WITHOUT_BODY: Final = (204, 304)
 
 _KNOWN_METHODS: Final = (
     b"GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK SEARCH "
@@ -111,7 +113,7 @@ class HeadTooLongError(HttpParseError):
     counter = "unfollowed_long"
 
 
-class RequestHead(NamedTuple):
+class RequestHead(Struct, frozen=True):
     """The parts of a request that are needed to find its end, to respond to it, and to decide which faults apply."""
 
     method: str
@@ -131,8 +133,11 @@ class RequestHead(NamedTuple):
     @property
     def keep_alive(self) -> bool:
         """Whether the client intends to reuse the connection."""
-        connection = _connection_options(self.fields) if isinstance(self.fields, bytes) else b""
-        return b"keep-alive" in connection if self.version == "1.0" else b"close" not in connection
+        head = self.fields if isinstance(self.fields, bytes) else b""
+        if self.version == "1.0":
+            return b"keep-alive" in _connection_options(head)
+        # Few heads contain the word at all, and looking for it is much cheaper than finding the fields.
+        return head.lower().find(b"close") < 0 or b"close" not in _connection_options(head)
 
     @property
     def headers(self) -> HeaderFields:
@@ -140,7 +145,7 @@ class RequestHead(NamedTuple):
         return _parse_fields(self.fields)
 
 
-class ResponseHead(NamedTuple):
+class ResponseHead(Struct, frozen=True):
     """The parts of a response that are needed to find its end."""
 
     status: int
@@ -225,10 +230,11 @@ def match_complete_response(data: bytes) -> int:
     match = _match_simple_response(data)
     if match is None:
         return 0
-    status, length = match.groups()
-    if status in _STATUSES_WITHOUT_BODY:
+    digits, length = match.groups()
+    status = int(digits)
+    if status in STATUSES_WITHOUT_BODY:
         length = b"0"
-    return int(status) if length and match.end() + int(length) == len(data) else 0
+    return status if length and match.end() + int(length) == len(data) else 0
 
 
 def parse_simple_request(data: bytes) -> RequestHead | None:
@@ -240,6 +246,15 @@ def parse_simple_request(data: bytes) -> RequestHead | None:
     method, _, target = method_and_target.partition(b" ")
     head = data[: match.end()]
     return RequestHead(method.decode("ascii"), target, "1.1", head, False, False, False, int(length or 0))
+
+
+def parse_simple_response(data: bytes) -> ResponseHead | None:
+    """Return the head at the start of `data` if it is the complete head of a simple final response, or else None."""
+    match = _match_simple_response(data)
+    if match is None:
+        return None
+    status, length = match.groups()
+    return ResponseHead(int(status), data[: match.end()], False, int(length) if length else None, True)
 
 
 def _parse_request(head: bytes) -> RequestHead:
@@ -271,10 +286,9 @@ def _parse_request(head: bytes) -> RequestHead:
 
 
 def _parse_response(head: bytes) -> ResponseHead:
-    simple_match = _match_simple_response(head)
-    if simple_match is not None:
-        status, content_length = simple_match.groups()
-        return ResponseHead(int(status), head, False, int(content_length) if content_length else None, True)
+    simple_head = parse_simple_response(head)
+    if simple_head is not None:
+        return simple_head
     match = _STATUS_LINE.match(head)
     if match is None:
         raise HttpParseError("invalid status line")
@@ -373,10 +387,11 @@ class FixedLengthBody:
         self.done = length == 0
 
     def consume(self, data: bytes, start: int) -> int:
-        consumed_bytes = min(self.remaining, len(data) - start)
-        self.remaining -= consumed_bytes
-        self.done = self.remaining == 0
-        return start + consumed_bytes
+        end = start + self.remaining
+        size = len(data)
+        self.done = end <= size
+        self.remaining = 0 if self.done else end - size
+        return end if self.done else size
 
 
 class CloseDelimitedBody:
@@ -473,7 +488,7 @@ def request_body(head: RequestHead) -> Body | None:
 
 def response_body(head: ResponseHead, method: str) -> Body | None:
     """Return a parser for the body of a response to `method`, or None if it has no body."""
-    if method == "HEAD" or head.status in (204, 304) or head.status < 200:
+    if method == "HEAD" or head.status in STATUSES_WITHOUT_BODY or head.status < 200:
         return None
     if head.chunked:
         return ChunkedBody()

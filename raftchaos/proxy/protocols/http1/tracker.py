@@ -213,7 +213,8 @@ class Http1Tracker:
                 self._stop_parsing_http(UPSTREAM, fragment.data)
                 self._observe_non_http(UPSTREAM, fragment.data, now)
         self._flushed_bytes[UPSTREAM] = len(self._requests.buffer)
-        self._notify_engine()
+        if self._requests.is_paused or self.non_http_counter:
+            self._notify_engine()
 
     def _track_responses(self, data: bytes, now: float) -> None:
         for fragment in self._responses.feed(data):
@@ -229,7 +230,8 @@ class Http1Tracker:
                 self._observe_non_http(UPSTREAM, client_data, now)
                 self._observe_non_http(DOWNSTREAM, fragment.data, now)
         self._flushed_bytes[DOWNSTREAM] = len(self._responses.buffer)
-        self._notify_engine()
+        if self.non_http_counter:
+            self._notify_engine()
 
     def skippable_bytes(self, direction: int) -> int:
         """Return how many bytes may be relayed without being passed to the tracker.
