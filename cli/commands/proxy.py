@@ -88,7 +88,7 @@ def list_(peers: str, output: str) -> None:
     "--cluster",
     default="",
     metavar="HOST:FIRST-LAST",
-    help="Ports for the servers that UPSTREAM announces (Kafka, Redis Cluster, Sentinel): each gets a proxy.",
+    help="Ports for the servers that UPSTREAM announces (Kafka, MongoDB, Redis Cluster, Sentinel), one each.",
 )
 @client_options
 def add(name: str, listen: str, upstream: str, cluster: str, peers: str, output: str, **tls_options: str) -> None:

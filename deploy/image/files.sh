@@ -36,7 +36,7 @@ install -d -o 65532 -g 65532 "$root/home/raftchaos"
 
 "${PYTHON:-python3}" -m pip --python /usr/bin/python3 install --quiet --no-warn-script-location --root-user-action ignore \
   --root "$root" --ignore-installed --no-compile --no-cache-dir \
-  --constraint "$checkout/requirements.lock" "$wheel"
+  --constraint "$checkout/requirements.lock" "${wheel}[mongodb]"
 find "$root/usr/local/lib" -type d -name tests -prune -exec rm -r {} + # The tests of numpy and others are a sixth of the total.
 # Compile now, because these folders are not writable at run time. Hash-based bytecode keeps the image reproducible.
 /usr/bin/python3 -m compileall -q --invalidation-mode unchecked-hash -s "$root" -p / "$root/usr/lib/python3.11" "$root/usr/local/lib"

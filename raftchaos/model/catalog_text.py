@@ -42,6 +42,7 @@ _SKIPPED_PROTOCOLS: Final = {
     OTHER_PROTOCOL_COUNTERS["amqp"]: "AMQP",
     OTHER_PROTOCOL_COUNTERS["redis"]: "Redis' protocol",
     OTHER_PROTOCOL_COUNTERS["kafka"]: "Kafka's protocol",
+    OTHER_PROTOCOL_COUNTERS["mongodb"]: "MongoDB's protocol",
     OTHER_PROTOCOL_COUNTERS["mysql"]: "MySQL's protocol",
     OTHER_PROTOCOL_COUNTERS["postgresql"]: "PostgreSQL's protocol",
     NOT_HTTP_COUNTER: "non-HTTP traffic",

@@ -12,6 +12,7 @@ from raftchaos.model.scan.trials import TrialFault
 
 HTTP_PROTOCOLS: Final = frozenset({CallProtocol.HTTP, CallProtocol.HTTP2, CallProtocol.GRPC})
 SQL_PROTOCOLS: Final = frozenset({CallProtocol.POSTGRESQL, CallProtocol.MYSQL})
+DATABASE_PROTOCOLS: Final = SQL_PROTOCOLS | {CallProtocol.MONGODB}
 _DATA_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.BEGIN, CallKind.COMMIT, CallKind.UNKNOWN})
 _SAMPLE_SIZE: Final = 3
 """The number of calls to a database that stand for all. Its timeouts and retries are settings of the client."""
@@ -25,6 +26,7 @@ _ERROR_REPLIES: Final[dict[CallProtocol, tuple[str, dict[str, Any]]]] = {
     CallProtocol.AMQP: ("amqp_error", {"error": "nack"}),
     CallProtocol.REDIS: ("redis_error", {"error": "loading"}),
     CallProtocol.POSTGRESQL: ("postgresql_error", {"error": "query_canceled"}),
+    CallProtocol.MONGODB: ("mongodb_error", {"error": "max_time_expired"}),
     CallProtocol.MYSQL: ("mysql_error", {"error": "interrupted"}),
 }
 """The fault with which each protocol rejects a call. None of these errors asks for an immediate retry."""

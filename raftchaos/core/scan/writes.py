@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from raftchaos.core.scan.faults import HTTP_PROTOCOLS, SQL_PROTOCOLS, targets
+from raftchaos.core.scan.faults import DATABASE_PROTOCOLS, HTTP_PROTOCOLS, targets
 from raftchaos.core.scan.learning import DistinctCall, RequestProfile
 from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
 
@@ -41,7 +41,7 @@ def is_write(call: Call) -> bool:
 def is_unreadable(profile: RequestProfile, dependency: str) -> bool:
     """Return whether writes may hide among a request's calls: in an opaque protocol, or in SQL such as `CALL`."""
     calls = profile.calls_to(dependency)
-    if any(call.protocol in SQL_PROTOCOLS and call.kind is CallKind.UNKNOWN for call in calls):
+    if any(call.protocol in DATABASE_PROTOCOLS and call.kind is CallKind.UNKNOWN for call in calls):
         return True
     return all(call.protocol in _UNREADABLE_PROTOCOLS and call.kind is CallKind.UNKNOWN for call in calls)
 

@@ -36,6 +36,12 @@ _WORDING_BY_CAUSE: Final = {
         "AMQP client", "that published in a transaction or did not support the cancellation of consumers"
     ),
     MissCause.KAFKA_MESSAGE: _Wording("Kafka message", "of an unknown version or an excessive size"),
+    MissCause.MONGODB_MESSAGE: _Wording("MongoDB message", "of an invalid form or an excessive size"),
+    MissCause.UNPROXIED_MEMBERS: _Wording(
+        "MongoDB replica set",
+        "whose clients were told addresses without a proxy (add the proxy with --cluster and a port for each member, "
+        "on a peer with the extra raftchaos[mongodb])",
+    ),
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"
     ),

@@ -40,6 +40,7 @@ class CallProtocol(StrEnum):
     REDIS = "redis"
     POSTGRESQL = "postgresql"
     MYSQL = "mysql"
+    MONGODB = "mongodb"
     KAFKA = "kafka"
     TLS = "tls"
     """Any protocol within TLS that the proxy does not terminate."""

@@ -41,6 +41,8 @@ class MissCause(StrEnum):
     NOT_HTTP_ANYMORE = "unfollowed_other"
     AMQP_FEATURE = "unsupported_amqp"
     KAFKA_MESSAGE = "unfollowed_kafka"
+    MONGODB_MESSAGE = "unfollowed_mongo"
+    UNPROXIED_MEMBERS = "unproxied_member"
     ALREADY_CONNECTED = "already_open"
     OUTBOUND_NOT_REDIRECTED = "escaped"
     PROXY_BYPASSED = "bypassed"
@@ -63,6 +65,7 @@ OTHER_PROTOCOL_COUNTERS: Final = {
     "amqp": "skipped_amqp",
     "redis": "skipped_redis",
     "kafka": "skipped_kafka",
+    "mongodb": "skipped_mongodb",
     "mysql": "skipped_mysql",
     "postgresql": "skipped_postgres",
     "websocket": "skipped_websock",

@@ -22,6 +22,8 @@ from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http2.codec import PREFACE, may_be_server_preface
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
 from raftchaos.proxy.protocols.kafka.filter import KafkaFilter
+from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec
+from raftchaos.proxy.protocols.mongodb.filter import MongoDbFilter
 from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
 from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
 from raftchaos.proxy.protocols.redis.filter import RedisFilter
@@ -64,6 +66,10 @@ def detect_protocol(
     Returns:
         The name of the skip counter, and the protocol's filter. The filter is None if the connection is opaque.
     """
+    # MongoDB comes first, because its messages begin with their size, which may look like the start of anything else.
+    if direction == UPSTREAM and mongodb_codec.FIRST_REQUEST.match(data):
+        stats.protocol = "mongodb"
+        return OTHER_PROTOCOL_COUNTERS["mongodb"], MongoDbFilter(pipeline, stats.on_servers_announced)
     if direction == UPSTREAM and data.startswith(_TLS_HANDSHAKE_PREFIX):
         stats.end_to_end_tls += 1
         stats.protocol = "tls"

@@ -18,6 +18,7 @@ The modules, starting with the highest level:
 - `endpoints` has the asyncio protocol of each socket, with backpressure.
 - `upstream` connects to the service.
 - `fast_path` and `splice` are the two shortcuts.
-- `cluster_endpoints` gives each server of a Redis or Kafka cluster its own proxy port.
+- `cluster_endpoints` gives each server of a Redis, Kafka or MongoDB cluster its own proxy port.
+- `announcements` decides whether the addresses that a server announces lead past the proxies.
 - `timers` provides sub-millisecond timers for all connections.
 """

@@ -1,4 +1,4 @@
-"""Makes the clients of a Redis or Kafka cluster reach every server through a proxy.
+"""Makes the clients of a Redis, Kafka or MongoDB cluster reach every server through a proxy.
 
 The servers of such a cluster announce each other's addresses, and clients would then connect to them directly. Besides
 the *bootstrap proxy*, to which clients connect first, a cluster therefore has *spare ports*, each of which is a proxy
@@ -31,6 +31,8 @@ from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
 from raftchaos.errors import RaftchaosError, UnsupportedFormat
 from raftchaos.proxy.protocols.address_rewrite import AddressRewriter, HostPort
 from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
+from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec
+from raftchaos.proxy.protocols.mongodb.address_rewrite import MongoDbAddressRewriter
 from raftchaos.proxy.protocols.redis.address_rewrite import RedisAddressRewriter
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint, is_raw_transport
 from raftchaos.records import formats
@@ -237,24 +239,37 @@ class AddressRewritingLayer(asyncio.Protocol):
         local_address = None if client is None else client.get_extra_info("sockname")
         self._local_ip = str(local_address[0]).removeprefix("::ffff:") if local_address else ""
         self._rewriter: AddressRewriter | None = None
-        self._awaits_first_request = True
+        self._first_bytes: bytes | None = b""  # The client's data, until its protocol is known.
 
     def _map_address(self, server: HostPort) -> HostPort:
         host, port = server
         return self._cluster.proxy_address((host or self._host, port), self._local_ip)
 
     def _on_request_data(self, data: bytes) -> None:
-        """Show the rewriter the data that is being sent to the server. The first byte selects the kind of rewriter."""
-        if self._awaits_first_request and data:
-            self._awaits_first_request = False
-            if data.startswith(_TLS_HANDSHAKE_BYTE):
-                self._cluster.report_problem(_TLS_PROBLEM)
-            else:
-                # A Kafka request starts with the high byte of its length, which is 0. A Redis command starts with text.
-                rewriter_class = KafkaAddressRewriter if data[0] == 0 else RedisAddressRewriter
-                self._rewriter = rewriter_class(self._map_address, self._cluster.report_problem)
-        if self._rewriter is not None:
+        """Show the rewriter the data that is being sent to the server."""
+        if self._first_bytes is not None:
+            self._first_bytes += data
+            if len(self._first_bytes) >= mongodb_codec.HEADER.size:
+                self._select_rewriter()
+        elif self._rewriter is not None:
             self._rewriter.on_client_data(data)
+
+    def _select_rewriter(self) -> None:
+        """Create the rewriter for the protocol of the client's first bytes, unless there are none or it exists."""
+        if not (data := self._first_bytes):
+            return
+        self._first_bytes = None
+        rewriter_class: type[AddressRewriter]
+        if mongodb_codec.FIRST_REQUEST.match(data):
+            rewriter_class = MongoDbAddressRewriter
+        elif data.startswith(_TLS_HANDSHAKE_BYTE):
+            self._cluster.report_problem(_TLS_PROBLEM)
+            return
+        else:
+            # A Kafka request starts with the high byte of its length, which is 0. A Redis command starts with text.
+            rewriter_class = KafkaAddressRewriter if data[0] == 0 else RedisAddressRewriter
+        self._rewriter = rewriter_class(self._map_address, self._cluster.report_problem)
+        self._rewriter.on_client_data(data)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -263,6 +278,7 @@ class AddressRewritingLayer(asyncio.Protocol):
         )
 
     def data_received(self, data: bytes) -> None:
+        self._select_rewriter()
         if self._rewriter is not None:
             data = self._rewriter.on_server_data(data)
         if data:

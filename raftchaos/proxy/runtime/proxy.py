@@ -44,6 +44,7 @@ from raftchaos.proxy.faults.blackhole import Blackhole
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
 from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
+from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
 from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint, reset_on_close
@@ -99,6 +100,8 @@ class ProxyServer:
         self.sockets = sockets
         """The listening sockets. Only a temporary proxy has more than one."""
         self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
+        self.stats.on_servers_announced = self._on_servers_announced
+        self._has_unproxied_servers = False  # Whether a client was told to use a server that has no proxy.
         self.set_upstream(spec)
         host = self._service_host
         port = self._service_port
@@ -230,6 +233,7 @@ class ProxyServer:
         for fault in faults:
             fault.effect.on_call_affected = self._record_affected_call
         self.faults = faults = [*self._builtin_faults, *faults]
+        self._count_unproxied_servers()
         now = self.now()
         if any(isinstance(fault, Blackhole) for fault in faults):
             for refusing_fault in self._refusing_faults():
@@ -381,6 +385,18 @@ class ProxyServer:
         if connections:
             for fault in faults:
                 fault.effect.add(MissCause.PINNED_CERTIFICATE, connections)
+
+    def _on_servers_announced(self, servers: Sequence[str]) -> None:
+        if not self._has_unproxied_servers and bypasses_proxies(servers, self.spec, self.address):
+            self._has_unproxied_servers = True
+            log.warning("clients may bypass the proxy %s: a MongoDB replica set announces other hosts", self.spec.name)
+            self._count_unproxied_servers()
+
+    def _count_unproxied_servers(self) -> None:
+        """Give each fault one miss if clients may have left for an announced server, even long before the fault."""
+        for fault in self.faults if self._has_unproxied_servers else ():
+            if MissCause.UNPROXIED_MEMBERS not in fault.effect.report():
+                fault.effect.add(MissCause.UNPROXIED_MEMBERS)
 
     def _record_affected_call(self) -> None:
         """Record that a fault has just affected a call through this proxy."""

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 from math import ceil, log
 from typing import Any, Final
@@ -238,6 +239,7 @@ class ProxyCounters:
         "connections",
         "current_second",
         "end_to_end_tls",
+        "on_servers_announced",
         "passed_through",
         "protocol",
         "refused",
@@ -250,6 +252,8 @@ class ProxyCounters:
         self.current_second = counts or SecondCounters()
         """The outcomes of the requests that ended in the current second."""
         self.calls = CallCounter()
+        self.on_servers_announced: Callable[[Sequence[str]], None] = lambda servers: None
+        """Called with the addresses of the servers that a client is told to use. The proxy sets it."""
         self.protocol = ""
         """The protocol other than HTTP/1.1 that was last recognized, if any."""
         self.connections = 0

@@ -41,7 +41,7 @@ _PAST_FAULTS: Final = {
 }
 """For each type of fault, a clause that says what happened to a dependency."""
 _METHOD_AND_PATH: Final = re.compile("[A-Z]+ /")
-_CALL_UNITS: Final = {"postgresql": "queries", "mysql": "queries", "redis": "commands"}
+_CALL_UNITS: Final = {"postgresql": "queries", "mysql": "queries", "mongodb": "commands", "redis": "commands"}
 """The word for the calls of each protocol that has one of its own."""
 
 

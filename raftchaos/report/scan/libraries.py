@@ -246,6 +246,16 @@ _PROTOCOLS: Final = {
             duplicate_write="Give each message an ID, and let consumers skip the IDs that they have processed.",
         ),
     ),
+    "mongodb": _Protocol(
+        (),
+        ClientAdvice(
+            timeout="Set `timeoutMS` in the connection string, or `socketTimeoutMS` in older drivers. `maxTimeMS` does "
+            "not help when the network hangs.",
+            duplicate_write="Leave retries to the driver (`retryWrites=true`, on a replica set), or choose the `_id` "
+            "once and use it in every attempt.",
+            batching="Replace queries in a loop with one that uses `$in` or `$lookup`, and writes with `bulkWrite`.",
+        ),
+    ),
     "http": _Protocol(
         _HTTP_LIBRARIES,
         ClientAdvice(duplicate_write="Create the `Idempotency-Key` once, and send it with every attempt."),

@@ -22,7 +22,7 @@ from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper
-from tests.support.protocols import kafka_wire
+from tests.support.protocols import kafka_wire, mongodb_wire
 from tests.support.proxy.engine_driver import complete_parameters
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
@@ -42,6 +42,7 @@ STRONG_PARAMETERS: dict[str, dict[str, Any]] = {
     "http_abort": {"afterBytes": 5},
     "http_modify": {"setHeaders": {"X-New": "1"}, "keepBytes": 5},
     "rate_limit": {"requestsPerSecond": 0.001, "burst": 1},
+    "mongodb_error": {"error": "write_concern_timeout"},
     "postgresql_error": {"error": "cannot_connect_now"},
 }
 """Parameters that every client notices at once, for faults whose example parameters are too weak."""
@@ -71,7 +72,9 @@ POSTGRESQL_EXCHANGE = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")
 GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(54)
 MYSQL_EXCHANGE = (b"\6\0\0\1" + bytes(6) + b"\7\0\0\0\3insert", b"\7\0\0\1" + bytes(7))
 KAFKA_EXCHANGE = (kafka_wire.request("Produce", 9), kafka_wire.answer("Produce", 9))
+MONGODB_EXCHANGE = (mongodb_wire.message({"insert": "orders"}), mongodb_wire.reply({"ok": 1.0, "n": 1}))
 EXCHANGE_BY_PROXY = {
+    "mongodb-error": MONGODB_EXCHANGE,
     "websocket": (UPGRADE, UPGRADE_RESPONSE),
     "grpc": (GRPC_REQUEST, GRPC_RESPONSE),
     "redis-error": REDIS_EXCHANGE,
@@ -81,7 +84,7 @@ EXCHANGE_BY_PROXY = {
 }
 
 
-DATABASE_EXCHANGES = (REDIS_EXCHANGE, POSTGRESQL_EXCHANGE, MYSQL_EXCHANGE, KAFKA_EXCHANGE)
+DATABASE_EXCHANGES = (REDIS_EXCHANGE, POSTGRESQL_EXCHANGE, MYSQL_EXCHANGE, MONGODB_EXCHANGE, KAFKA_EXCHANGE)
 
 
 class Service(socketserver.BaseRequestHandler):

@@ -112,7 +112,8 @@ def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge
 
 
 def _is_insert(write: Call) -> bool:
-    return write.protocol in faults.SQL_PROTOCOLS and write.name.startswith("INSERT") and not write.is_idempotent
+    is_insert = write.protocol in faults.DATABASE_PROTOCOLS and write.name.upper().startswith("INSERT")
+    return is_insert and not write.is_idempotent
 
 
 CHECK = Check(CheckName.SWALLOWED_ERROR, plan, judge)

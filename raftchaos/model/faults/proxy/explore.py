@@ -25,7 +25,7 @@ PER_REQUEST_TYPES: Final = ("blackhole", "grpc", "http_abort", "http_error", "ht
 """The fault types that can be injected into a single request or gRPC call, and so can appear in a trial token."""
 GLOBAL_FAULT_TYPES: Final = (
     *PER_REQUEST_TYPES,
-    *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mysql_error"),
+    *("bandwidth", "corrupt", "kafka_error", "limit_data", "limit_time", "mongodb_error", "mysql_error"),
     *("postgresql_error", "rate_limit", "redis_error", "slicer", "slow_close", "websocket"),
 )
 """The types that can be global faults. This excludes the types that act before a connection is established."""

@@ -268,7 +268,9 @@ class RequestReader:
 
     def _read_head(self, data: bytes, position: int) -> tuple[MessageFragment | None, int]:
         start = position
-        while position < len(data) and data[position] in b"\r\n":
+        # MongoDB's first message begins with its size, whose low byte may look like a line break.
+        is_binary = not self.request_count and data.startswith(b"\0\0", start + 2)
+        while not is_binary and position < len(data) and data[position] in b"\r\n":
             position += 1
         if position > start:  # Empty lines between requests are passed on without starting a new request.
             return MessageFragment(BODY, self.current_exchange, data[start:position], False), position
