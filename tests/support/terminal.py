@@ -20,7 +20,7 @@ from tests.support.processes.cluster_driver import wait_until
 
 _PEER_PORTS = ("7480", "7481", "7482", "7483", "7484", "7485")
 _SERVICE_PORTS = ("8080", "9000", "9001", "9101")
-_STORE_AND_PROXY_PORTS = ("5432", "15432", "6379", "16379", "7000", "17000", "9092", "19092")
+_STORE_AND_PROXY_PORTS = ("5432", "15432", "6379", "16379", "7000", "7100", "9092", "19092")
 DOCUMENTED_PORTS = _PEER_PORTS + _SERVICE_PORTS + _STORE_AND_PROXY_PORTS
 LONG_RUNNING_COMMANDS = (
     "raftchaos demo --shop ",

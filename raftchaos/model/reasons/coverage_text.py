@@ -42,6 +42,12 @@ _WORDING_BY_CAUSE: Final = {
         "whose clients were told addresses without a proxy (add the proxy with --cluster and a port for each member, "
         "on a peer with the extra raftchaos[mongodb])",
     ),
+    MissCause.REDIS_COMMAND: _Wording(
+        "Redis command", "that may write (allow the client's user to run COMMAND, or list commands in `match.command`)"
+    ),
+    MissCause.REDIS_SCRIPT: _Wording(
+        "Redis script", "that may write (to reject all scripts, list eval, evalsha and fcall in `match.command`)"
+    ),
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"
     ),

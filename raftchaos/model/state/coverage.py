@@ -43,6 +43,8 @@ class MissCause(StrEnum):
     KAFKA_MESSAGE = "unfollowed_kafka"
     MONGODB_MESSAGE = "unfollowed_mongo"
     UNPROXIED_MEMBERS = "unproxied_member"
+    REDIS_COMMAND = "unknown_command"
+    REDIS_SCRIPT = "unread_script"
     ALREADY_CONNECTED = "already_open"
     OUTBOUND_NOT_REDIRECTED = "escaped"
     PROXY_BYPASSED = "bypassed"
@@ -76,7 +78,7 @@ NOT_HTTP_COUNTER: Final = "skipped_not_http"
 """The counter in which an HTTP fault counts the connections of a protocol that the proxy does not know."""
 
 SUBSCRIBED_COUNTER: Final = "subscribed"
-"""The counter of Redis connections that only receive messages, after SUBSCRIBE, MONITOR, SYNC or PSYNC."""
+"""The counter of Redis connections that only receive messages, after MONITOR, SYNC or PSYNC."""
 
 NOT_MATCHED_COUNTERS: Final = frozenset(
     {

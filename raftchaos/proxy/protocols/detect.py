@@ -26,6 +26,7 @@ from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec
 from raftchaos.proxy.protocols.mongodb.filter import MongoDbFilter
 from raftchaos.proxy.protocols.mysql.filter import MySqlFilter
 from raftchaos.proxy.protocols.postgres.filter import PostgresFilter
+from raftchaos.proxy.protocols.redis.codec import starts_with_inline_command
 from raftchaos.proxy.protocols.redis.filter import RedisFilter
 from raftchaos.proxy.stats.counters import ProxyCounters
 
@@ -88,4 +89,7 @@ def detect_protocol(
             if first_direction == direction and signature.match(data):
                 stats.protocol = protocol
                 return OTHER_PROTOCOL_COUNTERS[protocol], make_filter(pipeline)
+    if direction == UPSTREAM and starts_with_inline_command(data):
+        stats.protocol = "redis"
+        return OTHER_PROTOCOL_COUNTERS["redis"], RedisFilter(pipeline)
     return NOT_HTTP_COUNTER, None

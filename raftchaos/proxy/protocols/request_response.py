@@ -13,7 +13,7 @@ as "send these bytes", to the list `out`.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from raftchaos.model.state.call_units import CallUnit
@@ -48,6 +48,10 @@ class RequestFragment(NamedTuple):
     data: bytes
     request: Any = None
     """The parsed request on the first fragment of each request, and None on all others."""
+
+
+RequestEdit = Callable[[bytes], bytes]
+"""A function that takes the first fragment of a request, and returns the bytes that the server receives instead."""
 
 
 class RequestParser(Protocol):
@@ -126,11 +130,12 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         """
 
     @abstractmethod
-    def intercept_request(self, request: Any, now: float, out: list[Command]) -> bytes | None:
+    def intercept_request(self, request: Any, now: float, out: list[Command]) -> bytes | RequestEdit | None:
         """Apply the toxics to a request.
 
         Returns:
             The bytes that the server receives instead, which may be empty, or None to forward the request unchanged.
+            If the result is an edit, it changes the first fragment, and the rest of the request is forwarded.
         """
 
     @abstractmethod
@@ -274,8 +279,12 @@ class RequestResponseFilter(ProtocolFilter, ABC):
                 self._discarding_request = replacement is not None
                 if replacement is None:
                     self.on_request_forwarded(fragment.request)
-                else:
+                elif isinstance(replacement, bytes):
                     self.pipeline.emit(UPSTREAM, None, replacement, now, out)
+                else:
+                    self._discarding_request = False
+                    self.forward(UPSTREAM, replacement(fragment.data), now, out, length=len(fragment.data))
+                    continue
             remainder = fragment.data[already_sent:]
             self.forward(UPSTREAM, b"" if self._discarding_request else remainder, now, out, length=len(remainder))
         self.after_client_data(now, out)

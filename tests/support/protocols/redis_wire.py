@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+COMMAND_DENIED = b"-NOPERM this user has no permissions to run the 'command' command\r\n"
+
 
 def redis_command(*words: str) -> bytes:
     """Return a command, encoded as an array of bulk strings."""
@@ -26,6 +28,8 @@ class FakeRedisServer:
 
     def _execute(self, words: list[str]) -> bytes:
         match words[0]:
+            case "COMMAND":
+                return COMMAND_DENIED
             case "MULTI":
                 self.queued = []
                 return b"+OK\r\n"

@@ -125,7 +125,6 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTer
             assert "verdict passed" in follow_page(terminal, read_page("how-to/postgresql"))["failover"]
 
 
-@pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
 def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
     terminal: UserTerminal, nodes: list[Any]
 ) -> None:
@@ -133,11 +132,16 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
 
     def query() -> None:
         with suppress(RedisError, RedisClusterException):
-            address = "127.0.0.1", int(terminal.ports["17000"])
+            address = "127.0.0.1", int(terminal.ports["7100"])
             with RedisCluster(*address, retry=Retry(NoBackoff(), 0), socket_timeout=0.3) as client:
                 client.incr("b")
 
-    text = read_page("how-to/redis-cluster").replace("127.0.0.1:17001-17008", spare_ports(8)[0])
+    page = read_page("how-to/redis-cluster")
+    # The test moves all ports, which would hide a clash with the servers at 7000 and above, or with their cluster bus.
+    ((listen, first, last),) = re.findall(r"proxy add cluster \S+:(\d+) \S+:7000 --cluster \S+:(\d+)-(\d+)", page)
+    taken_ports = {port + offset for port in range(7000, 7000 + len(nodes)) for offset in (0, 10_000)}
+    assert taken_ports.isdisjoint({int(listen), *range(int(first), int(last) + 1)})
+    text = page.replace(f"127.0.0.1:{first}-{last}", spare_ports(8)[0])
     with service(terminal.ports["8080"], query, fallback_status=200):
         assert "verdict passed" in follow_page(terminal, text)["cluster"]
 

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import socket
+import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import psutil
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
+from raftchaos.proxy.protocols.redis.codec import ReplyReader
+from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag, parse_command_table
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
-from tests.applications.installation import find_program, install_server
+from tests.applications.installation import find_program, install_from_npm, install_server
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.protocols.redis_wire import redis_command
 from tests.support.services.real_servers import running_server
@@ -127,3 +133,110 @@ def test_a_job_that_is_pushed_during_the_demotion_is_not_lost(raftchaos: Chaos, 
             finally:
                 process.resume()
             assert read_until_closed(consumer) == redis_command("jobs", "job-1")
+
+
+def exchange(port: int, data: bytes, reply_count: int) -> list[bytes]:
+    """Send bytes on a new connection, and return the given number of replies and pushes."""
+    reader = ReplyReader()
+    replies = [b""]
+    with socket.create_connection((LOOPBACK, port), 30) as connection:
+        connection.sendall(data)
+        while len(replies) <= reply_count:
+            received = connection.recv(1 << 16)
+            assert received, replies
+            for fragment in reader.feed(received):
+                replies[-1] += fragment.data
+                if fragment.is_last:
+                    replies.append(b"")
+    return replies[:reply_count]
+
+
+LIBRARY = """#!lua name=shop
+redis.register_function("store", function() return redis.call("set", "a", 1) end)
+redis.register_function{function_name="load", callback=function() return 7 end, flags={"no-writes"}}"""
+WRITING_SCRIPT = "return redis.call('set', 'a', 1)"
+NODE_CLIENTS = """
+const port = +process.argv[1], commands = JSON.parse(process.argv[2]);
+const show = (promise) => promise.catch((error) => error.message).then((found) => console.log(JSON.stringify(found)));
+(async () => {
+  const io = new (require("ioredis"))({port, host: "127.0.0.1"});
+  const node = await require("redis").createClient({socket: {port, host: "127.0.0.1"}, RESP: 3}).connect();
+  await node.subscribe(["news", "sport"], () => {});
+  for (const command of commands) {
+    await show(io.call(...command));
+    await show(node.sendCommand(command));
+  }
+  await show(io.multi().get("a").set("a", 1).exec());
+  await show(node.multi().get("a").set("a", "1").exec());
+  process.stdout.write("", () => process.exit());
+})();
+"""
+
+
+def test_clients_get_the_answers_of_a_replica(raftchaos: Chaos, server: Server) -> None:
+    """The clients are redis-py with RESP2 and RESP3, ioredis, and node-redis with RESP3 and subscriptions."""
+    server.admin.function_load(LIBRARY, replace=True)
+    commands = [
+        *map(str.split, ("GET a", "SET a 1", "DEL a", "MSETEX 1 a 1", "DELEX a", "DELIFEQ a 1", "VREM v e", "PING")),
+        *map(str.split, ("XGROUP DESTROY events workers", "FUNCTION FLUSH", "SCRIPT EXISTS 0", "BLPOP jobs 0")),
+        *map(str.split, ("FCALL store 0", "FCALL load 0", "EVALSHA 0 0", "PUBLISH other 1")),
+        ["EVALSHA", server.admin.script_load(WRITING_SCRIPT), "0"],
+        ["EVAL", f"-- {'long ' * 15_000}\n{WRITING_SCRIPT}", "0"],
+        ["EVAL", f"#!lua\n{WRITING_SCRIPT}", "0"],
+        ["EVAL", "return redis.call('exists', 'events')", "0"],
+    ]
+    node_modules = install_from_npm("redis-clients")
+
+    def outcome(client: redis.Redis, command: list[str]) -> Any:
+        try:
+            return client.execute_command(*command)
+        except redis.ResponseError as error:
+            return type(error), str(error)
+
+    def observe(port: int) -> list[Any]:
+        outcomes = []
+        for protocol in (2, 3):
+            with redis.Redis(LOOPBACK, port, protocol=protocol, retry=Retry(NoBackoff(), 0)) as client:
+                outcomes += [outcome(client, command) for command in commands]
+                transaction = client.pipeline().eval(WRITING_SCRIPT, 0).get("a")
+                outcomes.append(repr(transaction.execute(raise_on_error=False)))
+        node = [find_program("node"), "-e", NODE_CLIENTS, str(port), json.dumps(commands)]
+        outcomes += subprocess.check_output(node, cwd=node_modules.parent, timeout=60).splitlines()
+        inline = f'SET a 1\r\nEVAL "{WRITING_SCRIPT}" 0\r\nSUBSCRIBE a b\r\nUNSUBSCRIBE a b\r\nINCR a\r\n'
+        return outcomes + exchange(port, inline.encode(), 7)
+
+    with raftchaos.proxy("cache", server.address) as proxy, proxy.redis_error(error="readonly"):
+        injected = observe(proxy.port)
+    assert server.admin.keys() == [b"events"]
+    with server.demoted():
+        assert injected == observe(server.port)
+
+
+def test_a_user_who_may_not_ask_for_commands_gets_the_fault(raftchaos: Chaos, server: Server) -> None:
+    server.admin.execute_command("ACL SETUSER app on >secret ~* +@read +@write")
+    commands = b"AUTH app secret\r\nSET a 1\r\nGET a\r\n"
+    with raftchaos.proxy("cache", server.address) as proxy, proxy.redis_error(error="readonly"):
+        injected = exchange(proxy.port, commands, 3)
+    with server.demoted():
+        assert injected == exchange(server.port, commands, 3)
+
+
+def test_a_loading_server_names_its_product(raftchaos: Chaos, server: Server) -> None:
+    product = "Valkey" if "valkey_version" in server.admin.info() else "Redis"
+    with raftchaos.proxy("cache", server.address) as proxy, proxy.redis_error(error="loading"):
+        replies = exchange(proxy.port, b"GET a\r\nECHO a\r\n", 2)
+    assert replies == [f"-LOADING {product} is loading the dataset in memory\r\n".encode(), b"$1\r\na\r\n"]
+
+
+def test_the_built_in_command_table_is_that_of_the_servers(servers: dict[str, Server]) -> None:
+    combined: dict[str, CommandFlag] = {}
+    for server in servers.values():
+        table = parse_command_table(*exchange(server.port, b"COMMAND\r\n", 1))
+        resp3_table = parse_command_table(exchange(server.port, b"HELLO 3\r\nCOMMAND\r\n", 2)[1])
+        assert table is not None
+        assert resp3_table is not None
+        assert table.flags == resp3_table.flags
+        for name, flags in table.flags.items():
+            kept_flags = flags if CommandFlag.WRITE in flags else flags & ~CommandFlag.DENY_OOM
+            combined[name] = combined.get(name, CommandFlag(0)) | kept_flags
+    assert combined == BUILT_IN_TABLE.flags

@@ -11,6 +11,7 @@ from raftchaos import limits
 from raftchaos.core.stats.histogram import RELATIVE_ERROR
 from raftchaos.core.stats.traffic_bucket import PendingRequests, TrafficBucket, decode_totals
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from tests.support.protocols.redis_wire import FakeRedisServer
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 GET = b"*2\r\n$3\r\nGET\r\n$1\r\na\r\n"
@@ -235,4 +236,5 @@ def test_an_unavailability_error_of_a_database_counts_as_a_failure(reply: bytes,
 def test_an_injected_unavailability_error_counts_as_a_failure(error: str) -> None:
     driver = EngineDriver([fault("redis_error", error=error)])
     driver.client(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\nb\r\n")
+    driver.service(FakeRedisServer().answer(driver.sent[UPSTREAM]))
     assert totals_per_second(driver) == [(1, 1)]

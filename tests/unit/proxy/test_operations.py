@@ -84,7 +84,8 @@ def test_commands_of_redis_count_as_their_client_saw_them(seed: int) -> None:
         batch = ["MULTI", *batch, "EXEC"] if rng.random() < 0.3 else batch
         names += batch
         feed_in_chunks(driver, UPSTREAM, b"".join(redis_command(name, "secret") for name in batch), rng)
-        feed_in_chunks(driver, DOWNSTREAM, server.answer(driver.sent[UPSTREAM]), rng)
+        while answer := server.answer(driver.sent[UPSTREAM]):
+            feed_in_chunks(driver, DOWNSTREAM, answer, rng)
     replies = zip(names, split_redis_replies(driver.sent[DOWNSTREAM]), strict=True)
     failed = Counter(name for name, reply in replies if reply.startswith(b"-"))
     assert operation_counts(driver.cell()) == {name: (count, failed[name]) for name, count in Counter(names).items()}

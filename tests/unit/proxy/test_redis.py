@@ -6,8 +6,9 @@ import random
 
 import pytest
 
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
-from tests.support.protocols.redis_wire import FakeRedisServer, redis_command, split_redis_replies
+from tests.support.protocols.redis_wire import COMMAND_DENIED, FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
@@ -61,8 +62,8 @@ def test_each_command_gets_its_own_reply(seed: int) -> None:
 
 
 def _deliver_replies(driver: EngineDriver, server: FakeRedisServer, rng: random.Random) -> None:
-    data = server.answer(driver.sent[UPSTREAM])
-    while data:
+    data = b""
+    while data := data + server.answer(driver.sent[UPSTREAM]):
         size = rng.choice([1, 9, 300])
         driver.service(data[:size])
         data = data[size:]
@@ -71,7 +72,9 @@ def _deliver_replies(driver: EngineDriver, server: FakeRedisServer, rng: random.
 def test_only_matching_commands_are_refused() -> None:
     driver = EngineDriver([fault("redis_error", error="loading", match={"command": "get", "key": "cart:*"})])
     driver.client(redis_command("GET", "cart:1") + redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x"))
-    assert driver.sent[UPSTREAM] == redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x")
+    driver.service(redis_command("server", "redis"))
+    forwarded = redis_command("GET", "user:1") + redis_command("SET", "cart:1", "x")
+    assert driver.sent[UPSTREAM] == redis_command("HELLO") + forwarded
     assert driver.sent[DOWNSTREAM] == b"-LOADING Redis is loading the dataset in memory\r\n"
 
 
@@ -79,14 +82,16 @@ def test_info_reports_loading_during_a_loading_fault() -> None:
     """Clients query this state when they connect, and then wait."""
     driver = EngineDriver([fault("redis_error", error="loading")])
     driver.client(redis_command("INFO") + redis_command("INFO"))
+    driver.service(COMMAND_DENIED + redis_command("server", "redis"))
     driver.service(b"$24\r\n# Persistence\r\nloading:0\r\n" * 2)
     assert driver.sent[DOWNSTREAM] == b"$24\r\n# Persistence\r\nloading:1\r\n" * 2
 
 
 def test_inline_commands_are_refused_in_order() -> None:
     driver = EngineDriver([fault("redis_error")])
-    driver.client(redis_command("PING"))
+    driver.client(b"PING\r\n")
     driver.client(b"INCR a\r\n")
+    driver.service(COMMAND_DENIED)
     assert driver.sent[DOWNSTREAM] == b""
     driver.service(b"+PONG\r\n")
     assert driver.sent[DOWNSTREAM] == b"+PONG\r\n" + READONLY
@@ -153,15 +158,52 @@ def test_a_large_value_is_not_buffered() -> None:
     assert driver.sent[UPSTREAM].endswith(b"x" * 1000)
 
 
-def test_messages_of_subscribers_pass_as_they_are() -> None:
-    driver = EngineDriver()
-    driver.client(redis_command("PING"))
-    driver.service(b"+PONG\r\n")
-    driver.set_faults(fault("redis_error"))
-    driver.client(redis_command("SUBSCRIBE", "news") + redis_command("SET", "a", "b"))
-    assert driver.sent[UPSTREAM].endswith(redis_command("SUBSCRIBE", "news") + redis_command("SET", "a", "b"))
-    driver.service(b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
-    assert driver.over is None
+def _confirmation(array_type: bytes, command: str, channel: str, count: int) -> bytes:
+    return array_type + b"3" + redis_command(command, channel)[2:] + b":%d\r\n" % count
+
+
+@pytest.mark.parametrize("array_type", [b"*", b">"])
+@pytest.mark.parametrize("chunk_size", [1, 1000])
+def test_an_error_follows_all_confirmations_of_a_subscriber(array_type: bytes, chunk_size: int) -> None:
+    driver = EngineDriver([fault("redis_error", match={"command": "set"})])
+    driver.client(redis_command("SUBSCRIBE", "a", "b") + redis_command("UNSUBSCRIBE") + redis_command("SET", "a", "1"))
+    received = _confirmation(array_type, "subscribe", "a", 1) + _confirmation(array_type, "subscribe", "b", 2)
+    received += array_type + redis_command("message", "a", "news")[1:]
+    received += _confirmation(array_type, "unsubscribe", "a", 1) + _confirmation(array_type, "unsubscribe", "b", 0)
+    for offset in range(0, len(received), chunk_size):
+        driver.service(received[offset : offset + chunk_size])
+    assert driver.sent[DOWNSTREAM] == received + READONLY
+
+
+def test_commands_are_judged_without_a_server_that_does_not_answer() -> None:
+    driver = EngineDriver([fault("redis_error")])
+    driver.client(redis_command("SET", "a", "1") + redis_command("GET", "a"))
+    assert driver.sent[UPSTREAM] == redis_command("COMMAND")
+    driver.advance(2)
+    assert driver.sent[UPSTREAM] == redis_command("COMMAND") + redis_command("GET", "a")
+    driver.service(COMMAND_DENIED + b"$-1\r\n")
+    assert driver.sent[DOWNSTREAM] == READONLY + b"$-1\r\n"
+
+
+def test_the_server_decides_what_writes_and_is_asked_after_the_login() -> None:
+    login = redis_command("AUTH", "secret")
+    driver = EngineDriver([fault("redis_error")])
+    driver.client(login + redis_command("JSON.SET", "a", "$", "1"))
+    driver.service(b"+OK\r\n*1\r\n*6\r\n$8\r\nJSON.SET\r\n:-1\r\n*1\r\n+write\r\n:1\r\n:1\r\n:1\r\n")
+    assert driver.sent == [login + redis_command("COMMAND"), b"+OK\r\n" + READONLY]
+
+
+@pytest.mark.parametrize(
+    ("error", "command", "cause"),
+    [("readonly", "JSON.SET", MissCause.REDIS_COMMAND), ("oom", "EVAL", MissCause.REDIS_SCRIPT)],
+)
+def test_a_command_that_may_write_is_a_miss(error: str, command: str, cause: MissCause) -> None:
+    redis_fault = fault("redis_error", error=error)
+    driver = EngineDriver([redis_fault])
+    driver.client(redis_command(command, "a", "0"))
+    driver.service(COMMAND_DENIED)
+    assert driver.sent[UPSTREAM].endswith(redis_command(command, "a", "0"))
+    assert Coverage.from_effect(redis_fault.effect.report()).could_not_be_affected == (Miss(cause, 1),)
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -169,7 +211,11 @@ def test_arbitrary_bytes_do_not_crash_the_engine(seed: int) -> None:
     """The bytes are relayed, or close the connection if an injected reply is pending."""
     rng = random.Random(seed)
     fragments = [b"*", b"$", b"3", b"\r\n", b"GET", b"-1", b"99999999", b"?", b"%2", b">1", b"\x00", b"SET"]
-    fragments += [*map(redis_command, ("INFO", "ROLE", "MULTI", "EXEC", "INCR")), b"+OK\r\n", b"=5\r\n"]
+    fragments += [
+        *map(redis_command, ("EVAL", "SUBSCRIBE", "BLPOP", "INFO", "ROLE", "MULTI", "EXEC", "INCR")),
+        b"+OK\r\n",
+        b"=5\r\n",
+    ]
     driver = EngineDriver()
     driver.client(b"*1\r\n$4\r\nPING\r\n")
     sent = 0

@@ -27,10 +27,11 @@ class CommandMatch(ConnectionMatch):
 
 
 class RedisErrorParameters(ConnectionFaultParameters):
-    """Rejects commands as Redis would in the state that `error` names. The real server never sees these commands.
+    """Rejects commands as Redis would in the state that `error` names. They have no effect on the real server.
 
     The replies to INFO, ROLE, HELLO and CLUSTER INFO also report that state, unless `match` or `probability` selects
-    only some commands. The proxy cannot see what a script writes; to reject scripts, list EVAL and EVALSHA in `match`.
+    only some commands. The server itself says which commands write. Under `readonly` and `noreplicas`, a script fails
+    at its first write. `readonly` and `masterdown` also unblock and disconnect clients that wait in BLPOP or the like.
     """
 
     error: Annotated[

@@ -22,6 +22,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Com
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
+from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
 from raftchaos.proxy.protocols.http1.parser import (
     REQUEST_LINES,
@@ -81,8 +82,7 @@ class Http1Filter(Http1Tracker):
         self._has_byte_toxic = any(toxic.acts_on_bytes_only for toxic in toxics)
         if self._filter is not None:
             self._filter.set_toxics(toxics, now, out)
-            self.pending_replies = self._filter.delayed_count
-            self.close_mode = self._filter.close_mode or self.close_mode
+            self._follow_filter(self._filter)
             return
         for exchange in self._exchanges:
             if isinstance(exchange.replying_toxic, Toxic) and exchange.replying_toxic.is_reverted:
@@ -260,8 +260,7 @@ class Http1Filter(Http1Tracker):
         """
         if self._filter is not None:
             self._filter.send_due(now, out)
-            self.pending_replies = self._filter.delayed_count
-            self.close_mode = self._filter.close_mode or self.close_mode
+            self._follow_filter(self._filter)
         exchanges = self._exchanges
         pipeline = self._pipeline
         while exchanges and exchanges[0].local_reply is not None and not self.is_closing:
@@ -425,9 +424,14 @@ class Http1Filter(Http1Tracker):
             self._pipeline.emit(direction, None, data, now, out)
             return
         protocol_filter.on_data(direction, data, now, out)
+        self._follow_filter(protocol_filter)
+
+    def _follow_filter(self, protocol_filter: ProtocolFilter) -> None:
+        """Act on the state in which an event has left the protocol filter."""
         self.pending_replies = protocol_filter.delayed_count
         self.close_mode = protocol_filter.close_mode or self.close_mode
         if protocol_filter.is_unparsable:
+            self.pending_replies = 0
             if protocol_filter.must_reset:
                 self.close_mode = CloseMode.RESET
             self._drop_failed_filter()

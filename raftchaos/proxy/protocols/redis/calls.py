@@ -7,6 +7,7 @@ from typing import Final
 
 from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag
 
 
 def command_set(text: str) -> frozenset[str]:
@@ -14,20 +15,13 @@ def command_set(text: str) -> frozenset[str]:
     return frozenset(text.split())
 
 
-WRITE_COMMANDS: Final = command_set(
-    "append bitfield bitop blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin copy decr decrby del expire"
-    " expireat flushall flushdb geoadd georadius georadiusbymember geosearchstore getdel getex getset hdel hincrby"
-    " hincrbyfloat hmset hset hsetnx incr incrby incrbyfloat linsert lmove lmpop lpop lpush lpushx lrem lset ltrim"
-    " migrate move mset msetnx persist pexpire pexpireat pfadd pfmerge psetex rename renamenx restore rpop rpoplpush"
-    " rpush rpushx sadd sdiffstore set setbit setex setnx setrange sinterstore smove sort spop srem sunionstore swapdb"
-    " unlink xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zadd zdiffstore zincrby zinterstore zmpop"
-    " zpopmax zpopmin zrangestore zrem zremrangebylex zremrangebyrank zremrangebyscore zunionstore"
-    " pfdebug restore-asking hexpire hexpireat hpexpire hpexpireat hpersist hgetdel hgetex hsetex"
-)
+_WRITE_COMMANDS: Final = frozenset(
+    name for name, flags in BUILT_IN_TABLE.flags.items() if CommandFlag.WRITE in flags
+) | {"xgroup"}  # All of its subcommands write.
 _NON_IDEMPOTENT_WRITES: Final = command_set(
     "append bitfield decr decrby getdel hgetdel hincrby hincrbyfloat incr incrby incrbyfloat linsert lmove lmpop lpop"
     " lpush lpushx lrem ltrim publish rpop rpoplpush rpush rpushx spop spublish swapdb xadd xreadgroup zincrby zmpop"
-    " zpopmax zpopmin"
+    " zpopmax zpopmin arinsert arring increx"
 )
 _READ_COMMANDS: Final = command_set(
     "bitcount bitfield_ro bitpos dbsize dump eval_ro evalsha_ro exists expiretime fcall_ro geodist geohash geopos"
@@ -42,7 +36,7 @@ _BLOCKING_COMMANDS: Final = command_set(
 )
 _KIND_BY_COMMAND: Final = {
     **dict.fromkeys(_READ_COMMANDS, CallKind.READ),
-    **dict.fromkeys(WRITE_COMMANDS | _NON_IDEMPOTENT_WRITES, CallKind.WRITE),
+    **dict.fromkeys(_WRITE_COMMANDS | _NON_IDEMPOTENT_WRITES, CallKind.WRITE),
     **dict.fromkeys(_BLOCKING_COMMANDS, CallKind.BLOCKING),
     **dict.fromkeys(command_set("auth client hello readonly readwrite select"), CallKind.HANDSHAKE),
     **dict.fromkeys(

@@ -7,9 +7,11 @@ They yield *fragments*, which are consecutive bytes of one command or reply.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
 _MAX_LINE_BYTES: Final = 64 * 1024
@@ -17,6 +19,7 @@ _MAX_LINE_BYTES: Final = 64 * 1024
 
 Redis itself limits lines to the same size.
 """
+_MAX_PARSED_WORD_BYTES: Final = 16 * 1024  # A longer argument, such as the text of a script, is skipped.
 _MAX_SHORTCUT_COMMAND_BYTES: Final = 1024  # Larger commands do not use the shortcut `read_single`.
 _PARSED_WORDS: Final = 2  # The command's name and its first argument.
 _PARSED_CLIENT_WORDS: Final = 4  # CLIENT SETINFO names the client library in its third and fourth word.
@@ -24,6 +27,9 @@ _BULK_TYPES: Final = b"$=!"  # Bulk string, verbatim string and bulk error
 _SEQUENCE_TYPES: Final = b"*~>"  # Array, set and push
 _SIMPLE_TYPES: Final = b"+-:,#_("  # The types that consist of a single line
 _BULK_STRING_TYPE: Final = ord("$")
+_INLINE_COMMAND: Final = re.compile(rb"([A-Za-z_]{2,32})(?: (?!/|[^\n]* HTTP/)[^\r\n]*)?(\r?\n)")
+"""A line that is not an HTTP request line. Groups: its first word and its ending."""
+_MEMCACHED_COMMANDS: Final = (b"append", b"decr", b"get", b"incr", b"quit", b"set", b"touch")
 
 
 class RedisCommand(NamedTuple):
@@ -32,9 +38,11 @@ class RedisCommand(NamedTuple):
     name: str
     """The name in lowercase, such as `set`."""
     argument: str
-    """The first argument, which is nearly always a key, or "" if there is none."""
+    """The first argument, which is nearly always a key, or "" if there is none or it is very long."""
     options: tuple[bytes, ...] = ()
     """The next two arguments of the command CLIENT. Those of other commands are not read."""
+    word_count: int = 0
+    """The number of words, including the name."""
 
 
 class CommandReader:
@@ -107,8 +115,8 @@ class CommandReader:
         if end < 0:
             return None
         if data[offset : offset + 1] != b"*":  # An inline command, as typed by a person.
-            words = data[offset:end].split()[:_PARSED_WORDS]
-            return end + 1, _make_command(words)
+            words = data[offset:end].split()
+            return end + 1, _make_command(words[:_PARSED_WORDS], len(words))
         count = _parse_length(data[offset + 1 : end])
         offset = end + 1
         words = []
@@ -120,9 +128,11 @@ class CommandReader:
             if data[offset : offset + 1] != b"$":
                 raise ProtocolError
             size = _parse_length(data[offset + 1 : end])
+            if size > _MAX_PARSED_WORD_BYTES:
+                if not words:
+                    raise ProtocolError
+                break
             offset = end + 1
-            if size > _MAX_LINE_BYTES:
-                raise ProtocolError
             if len(data) < offset + size + 2:
                 return None
             words.append(data[offset : offset + size])
@@ -130,7 +140,7 @@ class CommandReader:
             if size == len(b"client") and words[0].lower() == b"client":
                 parsed_words = _PARSED_CLIENT_WORDS
         self._remaining_arguments = count - len(words)
-        return offset, _make_command(words)
+        return offset, _make_command(words, count)
 
     def _skip_arguments(self, data: bytes, offset: int) -> tuple[int, bool]:
         """Skip the arguments, as far as they are in `data`.
@@ -181,6 +191,16 @@ class ReplyReader:
         self._is_error = False
         self.remaining_bytes = 0
         """The number of bytes of the current value that have not been read yet."""
+
+    @property
+    def accepts_only_subscriptions(self) -> bool:
+        """Whether the server sends messages as arrays, and accepts only commands that manage subscriptions."""
+        return False
+
+    def continue_from(self, other: ReplyReader) -> None:
+        """Take over the position of another reader."""
+        for attribute in ReplyReader.__slots__:
+            setattr(self, attribute, getattr(other, attribute))
 
     @property
     def is_between_replies(self) -> bool:
@@ -249,10 +269,24 @@ class ReplyReader:
             raise ProtocolError
 
 
-def _make_command(words: list[bytes]) -> RedisCommand:
+def starts_with_inline_command(data: bytes) -> bool:
+    """Return whether the first bytes of a connection are a Redis command in the form of a line of text.
+
+    Other protocols also consist of lines. A name that is not in uppercase therefore counts only if the line ends in
+    CRLF, and memcached has no such command.
+    """
+    match = _INLINE_COMMAND.match(data)
+    if match is None:
+        return False
+    name, line_ending = match.groups()
+    is_distinctive = name.isupper() or (line_ending == b"\r\n" and name not in _MEMCACHED_COMMANDS)
+    return is_distinctive and name.decode().lower() in BUILT_IN_TABLE.flags
+
+
+def _make_command(words: list[bytes], word_count: int) -> RedisCommand:
     name = words[0].decode(errors="replace") if words else ""
     argument = words[1].decode(errors="replace") if len(words) > 1 else ""
-    return RedisCommand(name.lower(), argument, tuple(words[_PARSED_WORDS:]))
+    return RedisCommand(name.lower(), argument, tuple(words[_PARSED_WORDS:]), word_count)
 
 
 def _parse_length(digits: bytes, minimum: int = 0) -> int:

@@ -5,6 +5,9 @@ all earlier commands. If the rejected command is part of a transaction, the whol
 a real server. The filter therefore sends DISCARD to the server in place of EXEC, and replies to the client with
 EXECABORT.
 
+Before a fault judges a connection's commands, it may ask the server a *query* on that connection. The filter holds the
+client's commands until the answer has arrived.
+
 A *toxic* is the state and behavior of one fault on one connection. UPSTREAM is the direction from the client to the
 server, and DOWNSTREAM the opposite. Methods do no I/O: they append instructions, such as "send these bytes", to the
 list `out`.
@@ -15,7 +18,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
@@ -27,12 +30,19 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
-from raftchaos.proxy.protocols.redis import unblocking
+from raftchaos.proxy.protocols.redis import scripts, unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
-from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
+from raftchaos.proxy.protocols.redis.subscriptions import (
+    SUBSCRIPTION_COMMANDS,
+    ExpectedConfirmations,
+    SubscriberReplyReader,
+)
+from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite
+from raftchaos.proxy.protocols.request_response import ProtocolError, RequestEdit, RequestResponseFilter
 
 _DISCARD_COMMAND: Final = b"*1\r\n$7\r\nDISCARD\r\n"
+_EXEC_COMMAND: Final = b"*1\r\n$4\r\nEXEC\r\n"
 _EXECABORT_PREVIOUS_ERRORS: Final = b"-EXECABORT Transaction discarded because of previous errors.\r\n"
 _EXECABORT_PREFIX: Final = b"-EXECABORT Transaction discarded because of: "
 _MAX_QUEUED_COMMANDS: Final = 100
@@ -43,8 +53,10 @@ The filter remembers commands so that a fault that starts in the middle of a tra
 _MAX_REWRITTEN_REPLY_BYTES: Final = 256 * 1024
 """The maximum size of a reply that a fault can rewrite.
 
-Such replies describe the state of the server. For comparison, a reply to INFO is about 5 KB.
+A longer reply is relayed unchanged. For comparison, a reply to INFO is about 5 KB.
 """
+_QUERY_TIMEOUT_SECONDS: Final = 1.0  # After this time, held commands are judged without the server's answer.
+_LOGIN_COMMANDS: Final = ("auth", "hello")
 _MAX_NAME_LENGTH: Final = 33
 """The length to which command names are truncated.
 
@@ -53,7 +65,7 @@ It is one more than `_COMMAND_NAME` allows, so that a name that is too long is s
 _MAX_ARGUMENT_LENGTH: Final = 1024
 _ERROR_TYPE: Final = ord("-")
 _TRANSACTION_END_COMMANDS: Final = ("exec", "discard", "reset")
-_SUBSCRIPTION_COMMANDS: Final = ("subscribe", "psubscribe", "ssubscribe", "unsubscribe", "punsubscribe", "sunsubscribe")
+_TRANSACTION_COMMANDS: Final = frozenset({"multi", *_TRANSACTION_END_COMMANDS})
 _UNPAIRED_REPLY_COMMANDS: Final = ("monitor", "sync", "psync", "client")
 """Commands after which the server no longer sends exactly one reply per command.
 
@@ -61,7 +73,7 @@ Of the CLIENT subcommands, only CLIENT REPLY has this effect.
 """
 
 _STATE_CHANGING_COMMANDS: Final = frozenset(
-    name.encode() for name in ("multi", *_TRANSACTION_END_COMMANDS, *_SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
+    name.encode() for name in (*_TRANSACTION_COMMANDS, *SUBSCRIPTION_COMMANDS, *_UNPAIRED_REPLY_COMMANDS)
 )
 """Commands that change the state of the connection. They must not take the shortcut in `parse_passively`."""
 _COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
@@ -73,25 +85,34 @@ class InjectedReply(NamedTuple):
     data: bytes
     replaces_reply: bool = False
     """True if this replaces a reply from the server, and False if it answers a command that was not forwarded."""
-    rewrite: Callable[[bytes], bytes] | None = None
-    """If set, a function that takes the server's complete reply and returns the reply to send instead of `data`."""
+    rewrite: ReplyRewrite | None = None
+    """If set, the function that supplies the reply instead of `data`."""
+    is_query: bool = False
+    """Whether the server answers a query of the proxy, so that the client must not receive any of the reply."""
 
 
 class RedisFilter(RequestResponseFilter):
     """Tracks the commands, replies and transaction state of one Redis connection."""
 
     __slots__ = (
+        "_asking_toxics",
         "_awaiting_calls",
         "_command_reader",
-        "_deadline",
         "_expected_replies",
         "_fault_began_at",
+        "_held_data",
+        "_held_until",
+        "_latest_client_subcommand",
         "_library_name",
         "_library_version",
         "_queued_commands",
+        "_queued_script",
+        "_redis_toxics",
         "_reply_buffer",
         "_reply_reader",
         "_transaction_failed",
+        "_unanswered_queries",
+        "_unblock_at",
         "_unblock_reply",
         "delayed_count",
     )
@@ -104,30 +125,42 @@ class RedisFilter(RequestResponseFilter):
         self._reply_reader = ReplyReader()
         super().__init__(pipeline, self._command_reader)
         # The replies that the client is waiting for, in order. An integer n stands for n ordinary server replies.
-        self._expected_replies: deque[int | InjectedReply] = deque()
+        self._expected_replies: deque[int | InjectedReply | ExpectedConfirmations] = deque()
         # Whether a command of the open transaction was rejected, or None outside a transaction.
         self._transaction_failed: bool | None = None
         # The commands of the open transaction that the client sent while no fault was active.
         self._queued_commands: list[RedisCommand] = []
-        self._reply_buffer = b""  # The start of a reply that will be rewritten.
+        # If the open transaction has a script that was made read-only: its toxic, and the rewrite of its result.
+        self._queued_script: tuple[RedisToxic, ReplyRewrite] | None = None
+        # The start of a reply that will be rewritten, or None if the reply has turned out to be too long.
+        self._reply_buffer: bytes | None = b""
+        self._redis_toxics: list[RedisToxic] = []
+        self._asking_toxics: list[RedisToxic] = []  # The toxics that may still have queries.
+        self._unanswered_queries = 0
+        self._held_data = b""  # The client's bytes that wait for the answers to queries.
+        self._latest_client_subcommand = ""
         self._awaiting_calls = ReplyQueue()
         self._library_name = b""
         self._library_version = b""
         self._fault_began_at = 0.0
         # The error that the blocked command gets when the server has closed. It is set when the proxy half-closes.
         self._unblock_reply = b""
-        self._set_deadline(NEVER)
+        self._held_until = NEVER
+        self._unblock_at = NEVER  # The time of the next step of unblocking.
+        self.delayed_count = 0
 
     @property
     def has_pending_work(self) -> bool:
         return (
             super().has_pending_work
-            or bool(self._transaction_failed)
+            or bool(self._transaction_failed or self._queued_script or self._held_data)
             or any(type(reply) is InjectedReply for reply in self._expected_replies)
         )
 
     def is_full(self, direction: int) -> bool:
-        return direction == UPSTREAM and len(self._expected_replies) >= limits.MAX_PIPELINED_REQUESTS
+        return direction == UPSTREAM and (
+            len(self._expected_replies) >= limits.MAX_PIPELINED_REQUESTS or self._held_data != b""
+        )
 
     def skippable_bytes(self, direction: int) -> int:
         """Return how many bytes may bypass the filter: the rest of the current value, except its last byte."""
@@ -169,20 +202,48 @@ class RedisFilter(RequestResponseFilter):
 
     # ---- Fault injection
 
-    def intercept_request(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | None:
-        if request.name == "exec" and (exec_error := self._exec_error(request)):
-            self._transaction_failed = None
-            self._queued_commands = []
-            self._expected_replies.append(InjectedReply(exec_error, replaces_reply=True))
-            self.command_timer.on_request("EXEC")
-            return _DISCARD_COMMAND
-        if request.name in ("multi", *_TRANSACTION_END_COMMANDS) or (error := self.injected_error(request)) is None:
-            return None
+    def intercept_request(self, request: RedisCommand, now: float, out: list[Command]) -> bytes | RequestEdit | None:
+        name = request.name
+        if name in _TRANSACTION_COMMANDS:
+            return self._intercept_exec(request) if name == "exec" else None
+        if (error := self.injected_error(request)) is not None:
+            return self._reject(request, error)
+        return self._intercept_script(request) if name in scripts.WRITABLE_SCRIPT_COMMANDS else None
+
+    def _reject(self, request: RedisCommand, error: bytes) -> bytes:
+        """Answer a command with an error, and return what the server receives instead, which is nothing."""
         if self._transaction_failed is not None:
             self._transaction_failed = True
         self._expected_replies.append(InjectedReply(error))
         self.command_timer.on_request(_display_name(request.name.encode()))
         return b""
+
+    def _intercept_script(self, request: RedisCommand) -> bytes | RequestEdit | None:
+        """Let the toxics reject a script, or have the server run it read-only (see `scripts`)."""
+        in_transaction = self._transaction_failed is not None
+        for toxic in self._redis_toxics:
+            action = toxic.intercept_script(request, can_run_read_only=toxic.refuses_all_writes or not in_transaction)
+            if isinstance(action, bytes):
+                return self._reject(request, action)
+            if action is not None:
+                if in_transaction:
+                    self._queued_script = toxic, action
+                self._expect_rewritten_reply(request.name.upper(), action)
+                return scripts.make_read_only
+        return None
+
+    def _intercept_exec(self, request: RedisCommand) -> bytes | None:
+        if error := self._exec_error(request):
+            self._end_transaction()
+            self._expected_replies.append(InjectedReply(error, replaces_reply=True))
+            self.command_timer.on_request("EXEC")
+            return _DISCARD_COMMAND
+        if self._queued_script is None:
+            return None
+        _, translate = self._queued_script
+        self._end_transaction()
+        self._expect_rewritten_reply("EXEC", partial(scripts.translate_transaction, translate))
+        return _EXEC_COMMAND
 
     def _exec_error(self, request: RedisCommand) -> bytes:
         """Return the error with which EXEC must fail, or b"" if it may proceed.
@@ -190,25 +251,36 @@ class RedisFilter(RequestResponseFilter):
         A real server checks the queued commands again at EXEC. Likewise, the active toxics can now reject the commands
         that were queued before their faults started. EXEC itself is rejected only if a fault selects it as a call.
         """
-        if self._transaction_failed:
+        # Once the fault of a read-only script has ended, later writes of the transaction would succeed without it.
+        if self._transaction_failed or (self._queued_script is not None and self._queued_script[0] not in self.toxics):
             return _EXECABORT_PREVIOUS_ERRORS
         call = self.calls.current[UPSTREAM]
         commands = [*self._queued_commands, request] if call is not None and call.selected_by else self._queued_commands
-        error = next(filter(None, map(self.injected_error, commands)), None)
+        error = next(filter(None, map(self._queued_command_error, commands)), None)
         return b"" if error is None else _EXECABORT_PREFIX + error[1:]
+
+    def _queued_command_error(self, command: RedisCommand) -> bytes | None:
+        error = self.injected_error(command)
+        if error is not None or command.name not in scripts.WRITABLE_SCRIPT_COMMANDS:
+            return error
+        actions = (toxic.intercept_script(command, can_run_read_only=False) for toxic in self._redis_toxics)
+        return next((action for action in actions if isinstance(action, bytes)), None)
+
+    def _expect_rewritten_reply(self, display_name: str, rewrite: ReplyRewrite) -> None:
+        self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
+        self.command_timer.on_request(display_name)
 
     def _replace_fragment(self, injected_reply: InjectedReply, data: bytes, *, is_last: bool) -> bytes:
         """Return the bytes that the client receives in place of a fragment of the server's reply."""
         if injected_reply.rewrite is None:
             return injected_reply.data if is_last else b""
-        self._reply_buffer += data
-        if len(self._reply_buffer) > _MAX_REWRITTEN_REPLY_BYTES:
-            raise ProtocolError
-        if not is_last:
-            return b""
-        reply = self._reply_buffer
-        self._reply_buffer = b""
-        return injected_reply.rewrite(reply)
+        limit = limits.MAX_REWRITE_BYTES if injected_reply.is_query else _MAX_REWRITTEN_REPLY_BYTES
+        reply = (self._reply_buffer or b"") + data
+        if self._reply_buffer is None or len(reply) > limit:
+            self._reply_buffer = b"" if is_last else None
+            return b"" if injected_reply.is_query else reply
+        self._reply_buffer = b"" if is_last else reply
+        return injected_reply.rewrite(reply) if is_last else b""
 
     def after_client_data(self, now: float, out: list[Command]) -> None:
         output: list[bytes] = []
@@ -262,24 +334,32 @@ class RedisFilter(RequestResponseFilter):
             self._add_output(output, injected_reply.data, now, out)
             self.calls.complete(self._awaiting_calls.pop(), now, failed=True)
 
-    # ---- Blocked commands (see `unblocking`)
+    # ---- Toxics and timers
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
-        previous_toxics = self.toxics
+        previous_toxics = self._redis_toxics
+        self._redis_toxics = [toxic for toxic in toxics if isinstance(toxic, RedisToxic)]
+        self._asking_toxics = [] if self._unblock_reply else self._redis_toxics
         super().set_toxics(toxics, now, out)
-        if not self._unblock_reply and any(toxic not in previous_toxics for toxic in self.toxics):
+        if not self._unblock_reply and any(toxic not in previous_toxics for toxic in self._redis_toxics):
             self._fault_began_at = now
             self._begin_unblocking(now, out)
 
-    def _set_deadline(self, deadline: float) -> None:
-        self._deadline = deadline
-        self.delayed_count = int(deadline != NEVER)
+    def _schedule_unblocking(self, at: float) -> None:
+        self._unblock_at = at
+        self.delayed_count = int(self.next_deadline() != NEVER)
+
+    def _hold_until(self, at: float) -> None:
+        self._held_until = at
+        self.delayed_count = int(self.next_deadline() != NEVER)
 
     def next_deadline(self) -> float:
-        return self._deadline
+        return min(self._held_until, self._unblock_at)
 
     def send_due(self, now: float, out: list[Command]) -> None:
-        if now < self._deadline:
+        if now >= self._held_until:
+            self._release_held_data(now, out)
+        if now < self._unblock_at:
             return
         if self._unblock_reply:
             self._finish_unblocking(now, out)
@@ -287,13 +367,82 @@ class RedisFilter(RequestResponseFilter):
             self._begin_unblocking(now, out)
 
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
-        super().flush_partial(direction, now, out)
-        if direction == DOWNSTREAM:  # The server has closed the connection.
+        if direction == UPSTREAM:
+            self._release_held_data(now, out)
+        else:  # The server has closed the connection.
+            self._held_data = b""
+            self._hold_until(NEVER)
             self._finish_unblocking(now, out)
+        if not self.is_unparsable:
+            super().flush_partial(direction, now, out)
+
+    # ---- Queries
+
+    def _on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        if self._held_data:
+            self._held_data += data
+        elif not self._asking_toxics or (offset := self._query_offset(data)) is None:
+            super()._on_client_data(data, now, out)
+        else:
+            super()._on_client_data(data[:offset], now, out)
+            self._send_queries(now, out)
+            self._held_data = data[offset:]
+            self._hold_until(now + _QUERY_TIMEOUT_SECONDS)
+
+    def _query_offset(self, data: bytes) -> int | None:
+        """Return the position in the client's bytes at which queries can be inserted, or None if none can be now."""
+        self._asking_toxics = [toxic for toxic in self._asking_toxics if toxic.has_queries]
+        latest_name = self.command_timer.latest_name
+        modifies_next_command = latest_name == "ASKING" or (
+            latest_name == "CLIENT" and self._latest_client_subcommand == "caching"
+        )
+        if (
+            not (self._asking_toxics and self._command_reader.is_between_commands)
+            or modifies_next_command
+            or self._transaction_failed is not None
+            or self._reply_reader.accepts_only_subscriptions
+        ):
+            return None
+        offset = 0
+        for fragment in CommandReader().feed(data):
+            if fragment.request is not None and fragment.request.name not in _LOGIN_COMMANDS:
+                return offset
+            offset += len(fragment.data)
+        return None
+
+    def _send_queries(self, now: float, out: list[Command]) -> None:
+        latest_name = self.command_timer.latest_name
+        self.calls.current[UPSTREAM] = None
+        for toxic in self._asking_toxics:
+            for query in toxic.take_queries():
+                rewrite = partial(self._on_query_reply, query.on_reply)
+                self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite, is_query=True))
+                self._unanswered_queries += 1
+                self.command_timer.on_request("")
+                if self.calls.is_active:
+                    self._awaiting_calls.append(None)
+                self.pipeline.emit(UPSTREAM, None, query.command, now, out)
+        self.command_timer.latest_name = latest_name
+        self._asking_toxics = []
+
+    def _on_query_reply(self, on_reply: Callable[[bytes], None], reply: bytes) -> bytes:
+        on_reply(reply)
+        self._unanswered_queries -= 1
+        if self._held_data and not self._unanswered_queries:
+            self._hold_until(self.command_timer.now)
+        return b""
+
+    def _release_held_data(self, now: float, out: list[Command]) -> None:
+        if data := self._held_data:
+            self._held_data = b""
+            self._hold_until(NEVER)
+            self.on_data(UPSTREAM, data, now, out)
+
+    # ---- Blocked commands (see `unblocking`)
 
     def _begin_unblocking(self, now: float, out: list[Command]) -> None:
         """Half-close the connection to the server if a toxic refuses the command that is blocked there."""
-        self._set_deadline(NEVER)
+        self._schedule_unblocking(NEVER)
         pending_requests = self.command_timer.pending_requests
         if not any(
             name in unblocking.WAITING_COMMANDS and at <= self._fault_began_at for name, at, _ in pending_requests
@@ -301,17 +450,18 @@ class RedisFilter(RequestResponseFilter):
             return
         name, requested_at, _ = pending_requests[0]
         if name not in unblocking.WAITING_COMMANDS or now < requested_at + unblocking.BLOCKED_AFTER_SECONDS:
-            self._set_deadline(now + unblocking.BLOCKED_AFTER_SECONDS)
-        elif error := self.injected_error(unblocking.BlockedCommand(name.lower())):
+            self._schedule_unblocking(now + unblocking.BLOCKED_AFTER_SECONDS)
+        elif error := next(filter(None, (toxic.unblock(name.lower()) for toxic in self._redis_toxics)), None):
             self._unblock_reply = error
+            self._asking_toxics = []
             if self._command_reader.is_between_commands:
                 self.pipeline.emit(UPSTREAM, None, unblocking.EMPTY_COMMAND, now, out)
             self.pipeline.input_ended[UPSTREAM] = True
-            self._set_deadline(now + unblocking.SERVER_CLOSE_TIMEOUT_SECONDS)
+            self._schedule_unblocking(now + unblocking.SERVER_CLOSE_TIMEOUT_SECONDS)
 
     def _finish_unblocking(self, now: float, out: list[Command]) -> None:
         """Send the error unless the server has answered the command after all, and close the connection."""
-        self._set_deadline(NEVER)
+        self._schedule_unblocking(NEVER)
         if not self._unblock_reply:
             return
         pending_requests = self.command_timer.pending_requests
@@ -334,17 +484,17 @@ class RedisFilter(RequestResponseFilter):
             if name == "client":
                 raise ProtocolError
             raise ProtocolError(SUBSCRIBED_COUNTER)
-        if name in _SUBSCRIPTION_COMMANDS:
-            # A subscription breaks the pairing of replies with commands. In RESP2, published messages look like
-            # replies. In RESP3, the command gets no regular reply.
-            raise ProtocolError(SUBSCRIBED_COUNTER)
-        if name == "client" and request.argument.lower() == "setinfo":
-            self._record_client_library(request.options)
+        if name in SUBSCRIPTION_COMMANDS:
+            self._expect_confirmations(request)
+            return
+        if name == "client":
+            self._latest_client_subcommand = request.argument[:_MAX_NAME_LENGTH].lower()
+            if self._latest_client_subcommand == "setinfo":
+                self._record_client_library(request.options)
         if name == "multi":
             self._transaction_failed = False
         elif name in _TRANSACTION_END_COMMANDS:
-            self._transaction_failed = None
-            self._queued_commands = []
+            self._end_transaction()
         elif (
             self._transaction_failed is not None
             and not self.toxics
@@ -358,6 +508,20 @@ class RedisFilter(RequestResponseFilter):
             self._expected_replies.append(InjectedReply(b"", replaces_reply=True, rewrite=rewrite))
         elif name:  # An empty line gets no reply.
             self._expect_server_reply()
+
+    def _end_transaction(self) -> None:
+        self._transaction_failed = None
+        self._queued_commands = []
+        self._queued_script = None
+
+    def _expect_confirmations(self, request: RedisCommand) -> None:
+        """Record that the server receives a command that changes subscriptions (see `subscriptions`)."""
+        if self._transaction_failed is not None:
+            raise ProtocolError  # The confirmations would overflow the array with which EXEC replies.
+        if not isinstance(self._reply_reader, SubscriberReplyReader):
+            self._reply_reader = SubscriberReplyReader(self._reply_reader, self._expected_replies)
+        self.command_timer.on_request(_display_name(request.name.encode()))
+        self._expected_replies.append(ExpectedConfirmations(request.name.encode(), request.word_count - 1))
 
     def _record_client_library(self, options: tuple[bytes, ...]) -> None:
         """Record an attribute of CLIENT SETINFO. Clients send the name of the library and its version in any order."""

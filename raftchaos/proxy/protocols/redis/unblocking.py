@@ -8,7 +8,7 @@ command that has no reply by then gets the error.
 
 from __future__ import annotations
 
-from typing import Final, NamedTuple
+from typing import Final
 
 UNBLOCKED_REPLY: Final = (
     b"-UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)\r\n"
@@ -30,10 +30,3 @@ A server drops the unsent replies of a client whose end of stream it reads. It r
 of its event loop, and writes replies between iterations. The empty line thus postpones the end of the stream by one
 iteration, so that a job that was pushed at the same time is still delivered.
 """
-
-
-class BlockedCommand(NamedTuple):
-    """A command that the server received before a fault began, and has not answered. Toxics can refuse it."""
-
-    name: str
-    """The name in lowercase."""
