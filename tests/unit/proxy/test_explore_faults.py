@@ -16,6 +16,7 @@ from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.faults.explore import Explore
 from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
+from tests.support.protocols.redis_wire import COMMAND_DENIED, redis_command
 from tests.support.proxy.engine_driver import OPAQUE_DATA, EngineDriver
 from tests.support.proxy.exploration_driver import NOW, OK, candidate, connection, exchange, explore, get, trial_token
 
@@ -202,7 +203,8 @@ def test_a_global_fault_lasts_as_long_as_assignments_name_it() -> None:
     assert set_global_fault(fault, 0, redis) == 0
     assert fault.active_parts(NOW) == parts
     redis.client(SET)
-    assert (redis.sent[UPSTREAM], redis.sent[DOWNSTREAM][:1]) == (b"", b"-")
+    redis.service(COMMAND_DENIED)
+    assert (redis.sent[UPSTREAM], redis.sent[DOWNSTREAM][:9]) == (redis_command("COMMAND"), b"-READONLY")
     assert exchange(fault, None, NOW).injection_counts == (InjectionCounts(0, 1, 0),)
     expiry = NOW + limits.TRIAL_LIFETIME
     assert (fault.next_switch_at(NOW), fault.active_parts(expiry)) == (pytest.approx(expiry), parts[:1])

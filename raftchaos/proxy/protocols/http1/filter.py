@@ -92,6 +92,8 @@ class Http1Filter(Http1Tracker):
 
     def _flush_unneeded_partials(self, now: float, out: list[Command]) -> None:
         """Relay the incomplete heads that no toxic needs to see."""
+        if self._filter is not None:  # The filter of another protocol decides for itself what to hold back.
+            return
         requests = self._requests
         if not (requests.buffer or self._responses.buffer or self._filter):
             return
