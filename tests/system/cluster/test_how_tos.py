@@ -130,11 +130,14 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
 ) -> None:
     terminal.ports["7000"] = str(redis_port(nodes[0]))
 
+    clients: list[RedisCluster] = []  # The service keeps one client, which it can create once the proxy exists.
+
     def query() -> None:
         with suppress(RedisError, RedisClusterException):
-            address = "127.0.0.1", int(terminal.ports["7100"])
-            with RedisCluster(*address, retry=Retry(NoBackoff(), 0), socket_timeout=0.3) as client:
-                client.incr("b")
+            if not clients:
+                address = "127.0.0.1", int(terminal.ports["7100"])
+                clients.append(RedisCluster(*address, retry=Retry(NoBackoff(), 0), socket_timeout=0.3))
+            clients[0].incr("b")
 
     page = read_page("how-to/redis-cluster")
     # The test moves all ports, which would hide a clash with the servers at 7000 and above, or with their cluster bus.
@@ -142,8 +145,12 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
     taken_ports = {port + offset for port in range(7000, 7000 + len(nodes)) for offset in (0, 10_000)}
     assert taken_ports.isdisjoint({int(listen), *range(int(first), int(last) + 1)})
     text = page.replace(f"127.0.0.1:{first}-{last}", spare_ports(8)[0])
-    with service(terminal.ports["8080"], query, fallback_status=200):
-        assert "verdict passed" in follow_page(terminal, text)["cluster"]
+    try:
+        with service(terminal.ports["8080"], query, fallback_status=200):
+            assert "verdict passed" in follow_page(terminal, text)["cluster"]
+    finally:
+        for client in clients:
+            client.close()
 
 
 @pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
