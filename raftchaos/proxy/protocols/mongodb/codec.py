@@ -228,7 +228,7 @@ def _import_bson() -> _Bson | None:
     options: bson.CodecOptions[dict[str, Any]] = bson.CodecOptions(
         unicode_decode_error_handler="replace", datetime_conversion=bson.DatetimeConversion.DATETIME_MS
     )
-    errors = (bson.errors.BSONError, RecursionError, ValueError, OverflowError)
+    errors = (bson.errors.BSONError, RecursionError, ValueError, OverflowError, struct.error)
     return _Bson(functools.partial(bson.decode_iter, codec_options=options), bson.encode, errors)
 
 
@@ -243,7 +243,7 @@ def decode_all(data: bytes) -> Iterator[Document]:
         raise ProtocolError
     try:
         yield from bson.decode_all(data)
-    except (*bson.errors, struct.error) as error:
+    except bson.errors as error:
         raise ProtocolError from error
 
 
