@@ -16,13 +16,14 @@ from functools import partial
 from typing import Any
 
 import pytest
+from pamqp.commands import Basic
 
 from raftchaos import limits
 from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.proxy.protocols.http2 import codec as http2_codec
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, free_port, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, kill_helper
-from tests.support.protocols import kafka_wire, mongodb_wire
+from tests.support.protocols import amqp_wire, kafka_wire, mongodb_wire
 from tests.support.proxy.engine_driver import complete_parameters
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
@@ -73,7 +74,11 @@ GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(54)
 MYSQL_EXCHANGE = (b"\6\0\0\1" + bytes(6) + b"\7\0\0\0\3insert", b"\7\0\0\1" + bytes(7))
 KAFKA_EXCHANGE = (kafka_wire.request("Produce", 9), kafka_wire.answer("Produce", 9))
 MONGODB_EXCHANGE = (mongodb_wire.message({"insert": "orders"}), mongodb_wire.reply({"ok": 1.0, "n": 1}))
+AMQP_OPENING_DATA = [data for _, data in amqp_wire.opening()]
+AMQP_OPENING = list(zip(AMQP_OPENING_DATA[::2], AMQP_OPENING_DATA[1::2], strict=True))
+AMQP_EXCHANGE = (amqp_wire.publish(), amqp_wire.encode(Basic.Ack(1)))
 EXCHANGE_BY_PROXY = {
+    "amqp-error": AMQP_EXCHANGE,
     "mongodb-error": MONGODB_EXCHANGE,
     "websocket": (UPGRADE, UPGRADE_RESPONSE),
     "grpc": (GRPC_REQUEST, GRPC_RESPONSE),
@@ -84,7 +89,15 @@ EXCHANGE_BY_PROXY = {
 }
 
 
-DATABASE_EXCHANGES = (REDIS_EXCHANGE, POSTGRESQL_EXCHANGE, MYSQL_EXCHANGE, MONGODB_EXCHANGE, KAFKA_EXCHANGE)
+DATABASE_EXCHANGES = (
+    *AMQP_OPENING,
+    AMQP_EXCHANGE,
+    REDIS_EXCHANGE,
+    POSTGRESQL_EXCHANGE,
+    MYSQL_EXCHANGE,
+    MONGODB_EXCHANGE,
+    KAFKA_EXCHANGE,
+)
 
 
 class Service(socketserver.BaseRequestHandler):
@@ -150,6 +163,10 @@ class ProxiedServices:
             with socket.create_connection(("127.0.0.1", self.ports[name]), 3.0) as sock:
                 if "mysql" in name and sock.recv(len(GREETING)) != GREETING:
                     return False
+                for opening_request, opening_reply in AMQP_OPENING if "amqp" in name else ():
+                    sock.sendall(opening_request)
+                    if sock.recv(len(opening_reply)) != opening_reply:
+                        return False
                 sock.sendall(request)
                 sock.shutdown(socket.SHUT_WR)
                 while data := sock.recv(65536):
