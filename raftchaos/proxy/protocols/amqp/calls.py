@@ -34,13 +34,17 @@ _WORD_BOUNDARY: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
 @functools.cache
+def _call_name(pamqp_name: str) -> str:
+    return _WORD_BOUNDARY.sub("-", pamqp_name).lower()
+
+
 def describe_method(method_class: type[Method], *, has_reply: bool, in_transaction: bool) -> CallDescription:
     """Return the description of the call that a method starts."""
     kind = _KIND_BY_METHOD.get(method_class, CallKind.CONTROL)
     reply_direction = DOWNSTREAM if has_reply else None
     return CallDescription(
         CallProtocol.AMQP,
-        _WORD_BOUNDARY.sub("-", method_class.name).lower(),
+        _call_name(method_class.name),
         kind,
         is_idempotent=method_class is not Basic.Publish,
         in_transaction=in_transaction and kind in (CallKind.WRITE, CallKind.COMMIT, CallKind.ROLLBACK),

@@ -336,8 +336,10 @@ class AmqpFilter(ProtocolFilter):
         channel = session.channel(fragment.channel)
         if method_class is Basic.Deliver:
             return self._on_delivery(fragment, channel, now)
-        if method_class is Basic.Ack or method_class is Basic.Nack:
-            return self._on_confirm(fragment, fragment.decode(method_class), channel)
+        if method_class is Basic.Ack:
+            return self._on_confirm(fragment, fragment.decode(Basic.Ack), channel)
+        if method_class is Basic.Nack:
+            return self._on_confirm(fragment, fragment.decode(Basic.Nack), channel)
         if not fragment.relayed_bytes and self._continues_error(fragment, method_class, channel, now):
             return Disposition(is_dropped=True)
         if method_class is Connection.Close:
