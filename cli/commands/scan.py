@@ -6,12 +6,14 @@
 from __future__ import annotations
 
 import functools
+import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
+from click.core import ParameterSource
 
 from raftchaos.cli.options import client_options
 from raftchaos.cli.scan_run import (
@@ -29,8 +31,18 @@ from raftchaos.errors import UsageError
 if TYPE_CHECKING:
     from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
     from raftchaos.model.scan.results import ScanResult
-    from raftchaos.scan.plan import ApplicationFile, ScanPlan
+    from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
     from raftchaos.scan.workflow import Scan
+
+_TRIALS: Final = ("restart", "pause", "lost-reply", "half-open", "demotion", "resets", "kill")
+"""The values of `WorkerFault`, whose import would slow down `--help`."""
+_WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
+_REQUEST_OPTIONS: Final = (
+    "urls", "headers", "application", "openapi", "allow_writes", "timeout", "experiments_folder", "dry_run"
+)  # fmt: skip
+_MAX_SECONDS: Final = 600.0
+_MAX_WORKER_SECONDS: Final = 1200.0
+"""Each of about twenty trials may have to wait for jobs that are never done."""
 
 
 @dataclass(frozen=True)
@@ -43,12 +55,19 @@ class _Options:
     application: Path | None
     openapi: str | None
     allow_writes: bool
+    enqueue: str | None
+    done: str | None
+    done_command: str | None
+    recover_within: float
+    exactly_once: bool
+    fault_producer: bool
+    trials: tuple[str, ...]
     hosts: tuple[str, ...]
     ca_files: tuple[Path, ...]
     proxies: tuple[str, ...]
     timeout: float
     start_timeout: float | None
-    max_duration: float
+    max_duration: float | None
     reports: tuple[Path, ...]
     accepted: Path | None
     update_accepted: bool
@@ -78,6 +97,33 @@ class _Options:
 )
 @click.option("--openapi", metavar="FILE|URL", help="Scan the operations of this OpenAPI or Swagger document.")
 @click.option("--allow-writes", is_flag=True, help="With --openapi: also send POST, PUT and PATCH requests.")
+@click.option(
+    "--enqueue",
+    metavar="'PRODUCER[ ARGUMENTS]'",
+    help="Scan COMMAND as a worker. PRODUCER reads a job ID per line, enqueues that job, and prints `ok`.",
+)
+@click.option("--done", metavar="FILE|URL", help="With --enqueue: where each job records its ID when it is done.")
+@click.option(
+    "--done-command", metavar="'PROGRAM[ ARGUMENTS]'", help="Instead of --done: prints the IDs of all finished jobs."
+)
+@click.option(
+    "--recover-within",
+    type=positive_duration,
+    default="30s",
+    show_default=True,
+    metavar="TIME",
+    help="With --enqueue: how long the worker may finish no job after a fault, while some are open.",
+)
+@click.option("--exactly-once", is_flag=True, help="With --enqueue: a job that is done twice is a finding.")
+@click.option("--fault-producer", is_flag=True, help="With --enqueue: the producer's connections get the faults too.")
+@click.option(
+    "--trial",
+    "trials",
+    type=click.Choice(_TRIALS),
+    metavar="KIND",
+    multiple=True,
+    help=f"With --enqueue: try only this fault: {', '.join(_TRIALS)}. Repeatable.",
+)
 @allow_host_option
 @click.option(
     "--ca-file",
@@ -95,10 +141,8 @@ class _Options:
 @click.option(
     "--max-duration",
     type=positive_duration,
-    default="10m",
-    show_default=True,
     metavar="TIME",
-    help="Stop after this time, and list the remaining trials as not reached.",
+    help="Stop after this time, and list the remaining trials as not reached; default 10m, or 20m with --enqueue.",
 )
 @click.option(
     "--report",
@@ -134,6 +178,9 @@ def command(**values: Any) -> int:
     Without requests, COMMAND is a test command, which is run again for each trial. Without COMMAND, the scan uses the
     configured proxies of a service that is already running.
 
+    With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
+    and counts the jobs that are not done or are done twice.
+
     The exit code is 0 without new findings, 1 with new findings, and 4 if the scan could not tell.
 
     \b
@@ -142,11 +189,13 @@ def command(**values: Any) -> int:
       raftchaos scan --url 'POST http://localhost:8000/orders {"id": "${unique}"}' -- npm start
       raftchaos scan --openapi http://localhost:8000/openapi.json -- uvicorn shop:app
       raftchaos scan -- pytest tests/integration/test_checkout.py
+      raftchaos scan --enqueue ./enqueue.py --done done.log -- celery -A shop worker
     """
     from raftchaos.cli.files import check_report
     from raftchaos.model.state.statuses import EXIT_CODES
 
     options = _Options(**values)
+    _refuse_unrelated_options(options)
     for file in options.reports:
         check_report(file)
     accepted = _read_accepted(options)
@@ -161,6 +210,55 @@ def command(**values: Any) -> int:
         write_accepted(options.accepted, result, accepted)
         accepted = read_accepted(options.accepted)
     return EXIT_CODES[_show_result(scan, result, options, accepted).verdict]
+
+
+def _refuse_unrelated_options(options: _Options) -> None:
+    """Raise `UsageError` for an option of a worker's scan in another scan, and the other way around."""
+    context = click.get_current_context()
+    unrelated_names = _WORKER_OPTIONS if options.enqueue is None else _REQUEST_OPTIONS
+    for parameter in context.command.params:
+        name = parameter.name or ""
+        if name not in unrelated_names or context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+            continue
+        if options.enqueue is None:
+            raise UsageError(f"{parameter.opts[0]} applies only to the scan of a worker", hint="add --enqueue PRODUCER")
+        hint = "use --recover-within" if name == "timeout" else "leave it out, or scan requests without --enqueue"
+        raise UsageError(f"{parameter.opts[0]} does not apply to the scan of a worker", hint=hint)
+
+
+def _worker_plan(options: _Options) -> WorkerPlan | None:
+    from raftchaos.core.scan.settings import WorkerSettings
+    from raftchaos.model.probes.base import is_url
+    from raftchaos.model.scan.workers import WorkerFault
+    from raftchaos.scan.plan import WorkerPlan
+
+    if options.enqueue is None:
+        return None
+    if not options.program:
+        raise UsageError("--enqueue needs a worker", hint="put the command that starts it after `--`")
+    done: Path | str | tuple[str, ...]
+    if options.done_command is not None and options.done is None:
+        done = _split_command("--done-command", options.done_command)
+    elif options.done and options.done_command is None:
+        done = options.done if is_url(options.done) else Path(options.done)
+    else:
+        raise UsageError(
+            "--enqueue needs either --done or --done-command",
+            hint="let each job append its ID to a file, and name that file with --done",
+        )
+    faults = frozenset(map(WorkerFault, options.trials or _TRIALS))
+    settings = WorkerSettings(options.recover_within, options.exactly_once, faults)
+    return WorkerPlan(_split_command("--enqueue", options.enqueue), done, options.fault_producer, settings)
+
+
+def _split_command(option: str, text: str) -> tuple[str, ...]:
+    try:
+        words = tuple(shlex.split(text))
+    except ValueError as error:
+        raise UsageError(f"{option} is not a valid command: {str(error).lower()}") from None
+    if not words:
+        raise UsageError(f"{option} is empty, expected a command")
+    return words
 
 
 def _read_accepted(options: _Options) -> Sequence[AcceptedFinding]:
@@ -190,7 +288,9 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
     if options.hosts and not options.program:
         raise UsageError("--allow-host applies only to the connections of a command", hint="put the command after `--`")
     headers = dict(map(parse_header, options.headers))
-    application = _read_application(options)
+    worker = _worker_plan(options)
+    application = _read_application(options) if worker is None else None
+    budget_seconds = options.max_duration or (_MAX_SECONDS if worker is None else _MAX_WORKER_SECONDS)
     openapi: Path | str | None = options.openapi
     if options.openapi is not None and not is_url(options.openapi):
         openapi = Path(options.openapi)
@@ -202,12 +302,13 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         openapi_headers=headers,
         allow_writes=options.allow_writes,
         secret_dir=None if application is None else project_secret_dir([application.file]),
+        worker=worker,
         command=options.program,
         hosts=options.hosts,
         ca_files=options.ca_files,
         proxies=options.proxies,
         settings=ScanSettings(
-            timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=options.max_duration
+            timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=budget_seconds
         ),
         start_timeout_seconds=options.start_timeout,
         is_accepted=lambda fingerprint: options.update_accepted or fingerprint in accepted_fingerprints,

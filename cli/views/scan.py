@@ -20,13 +20,14 @@ from raftchaos.model.scan.results import Need, Severity
 from raftchaos.report.scan.coverage import describe_destinations
 from raftchaos.report.scan.findings import check_label, finding_title
 from raftchaos.report.scan.summary import acceptance_notes, new_findings
+from raftchaos.report.scan.workers import trial_label
 from raftchaos.report.text import count_of
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.model.api.scan_report import DependencyMatrix, ScanReport
-    from raftchaos.model.scan.results import UntouchedDestination
+    from raftchaos.model.api.scan_report import DependencyMatrix, ScanReport, TrialTable
+    from raftchaos.model.scan.results import Dependency, UntouchedDestination
 
 TEXT_WIDTH: Final = 80
 PROGRESS_LINE_INTERVAL_SECONDS: Final = 10
@@ -64,9 +65,15 @@ class ScanDisplay:
             case progress.LearningStarted(request):
                 self._activity = f"Learning the calls of {request}"
                 self._print_status()
-            case progress.LearningFinished():
-                for line in self._target_lines(event):
-                    self.print_line(line)
+            case progress.LearningFinished(dependencies, requests):
+                self._print_targets(f"Scanning {count_of(len(requests), 'request')}.", dependencies)
+            case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
+                self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
+                self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
+            case progress.WorkerTrialStarted(trial, finished_trials, planned_trials):
+                self._fraction = finished_trials / planned_trials
+                self._activity = f"Trying {trial_label(trial)}"
+                self._print_status()
             case progress.TrialStarted():
                 self._fraction = event.finished_trials / max(event.planned_trials, 1)
                 check = check_label(event.check) if event.check else "outage"
@@ -94,19 +101,20 @@ class ScanDisplay:
             self._last_line_at = now
             self.print_line(_one_line(f"{self._fraction * 100:3.0f} %  {self._activity}"))
 
-    def _target_lines(self, event: progress.LearningFinished) -> list[str]:
+    def _print_targets(self, introduction: str, dependencies: Sequence[Dependency]) -> None:
         lines = []
-        if event.dependencies:
-            lines.append(f"Scanning {count_of(len(event.requests), 'request')}. Faults will be injected into:")
+        if dependencies:
+            lines.append(f"{introduction} Faults will be injected into:")
         addresses = self._addresses()
-        name_width = max((len(_one_line(dependency.name)) for dependency in event.dependencies), default=0)
-        for dependency in event.dependencies:
+        name_width = max((len(_one_line(dependency.name)) for dependency in dependencies), default=0)
+        for dependency in dependencies:
             address = _one_line(addresses.get(dependency.name, ""))
             lines.append(f"  {_one_line(dependency.name):{name_width}}{_COLUMN_GAP}{address}".rstrip())
         if untouched := describe_destinations(self._untouched()):
             lines.append("Not touched:")
             lines += [line for text in _shortened(untouched) for line in _wrap(text, "  ", "    ")]
-        return lines
+        for line in lines:
+            self.print_line(line)
 
 
 @contextmanager
@@ -141,6 +149,8 @@ def scan_parts(report: ScanReport) -> list[RenderableType]:
         lines += map(escape, _wrap(finding.text, indent, indent))
         lines += map(escape, _wrap(f"Fix: {finding.fix}", indent, indent))
     lines += _matrix_lines(report.matrix)
+    if report.trials is not None:
+        lines += _trial_lines(report.trials)
     lines += _list_lines("Accepted findings", acceptance_notes(report))
     lines += _list_lines("Not reached", report.not_reached)
     lines += _list_lines("Not touched", _shortened(report.untouched))
@@ -175,6 +185,14 @@ def _matrix_lines(matrix: DependencyMatrix) -> list[str]:
             needs = ", ".join(f"{name} {cell.text}" for name, cell in cells_by_name if cell.need is not Need.UNUSED)
             lines += map(escape, _wrap(f"{row.request}: {needs or 'nothing'}", "  ", "    "))
     return [*lines, *(escape(line) for note in matrix.notes for line in _wrap(note, "  ", "    "))]
+
+
+def _trial_lines(table: TrialTable) -> list[str]:
+    rows = [[_one_line(cell) for cell in row] for row in (table.headers, *table.rows)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    header, *lines = (escape(_COLUMN_GAP.join(map(str.ljust, row, widths)).rstrip()) for row in rows)
+    notes = (escape(line) for note in table.notes for line in _wrap(note, "", ""))
+    return ["", f"[bold]{header}[/]", *lines, *notes]
 
 
 def _list_lines(title: str, texts: Iterable[str]) -> list[str]:

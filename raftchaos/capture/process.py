@@ -150,7 +150,10 @@ class SupervisedProcess:
         self._current.forward_signal(number)
 
     async def stop(self, grace_seconds: float = STOP_GRACE_SECONDS) -> None:
-        """Send SIGTERM to the command and its descendants, SIGKILL after the grace period, and wait for their end."""
+        """Send SIGTERM to the command and its descendants, SIGKILL after the grace period, and wait for their end.
+
+        Without a grace period, they get only SIGKILL.
+        """
         supervision = self._current
         supervision.send(Stop(grace_seconds))
         await asyncio.wait([supervision.served], timeout=grace_seconds + _KILL_TIMEOUT_SECONDS)

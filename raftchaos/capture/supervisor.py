@@ -278,7 +278,8 @@ class Supervisor:
             self._is_finished = True
         elif self._kill_at is None:
             self._kill_at = time.monotonic() + grace_seconds
-            _signal_descendants(signal.SIGTERM, signal.SIGCONT)
+            if grace_seconds > 0:  # Otherwise the command must get no chance to clean up.
+                _signal_descendants(signal.SIGTERM, signal.SIGCONT)
 
     def _reap_children(self) -> None:
         if self._command is None:

@@ -42,8 +42,11 @@ class Producer(Protocol):
 class ProducerProcess(Protocol):
     """The running command of a producer."""
 
-    stdin: asyncio.StreamWriter
     stdout: asyncio.StreamReader
+
+    @property
+    def stdin(self) -> asyncio.StreamWriter | asyncio.WriteTransport:
+        """The command's standard input."""
 
     @property
     def exit_code(self) -> int | None:

@@ -16,4 +16,9 @@ The runner works with any kind of request:
 - `trial_runner` carries out one trial, and `held_calls` several that overlap.
 - `health` waits for the service to recover between trials, and restarts it.
 - `tracer` switches faults and collects calls, and `sends` keeps track of the requests in flight.
+
+A worker has a runner of its own, which shares `tracer` and the time limit in `budget`:
+
+- `worker_runner` has the main loop, and `worker_trial_runner` carries out one trial.
+- `worker_process` starts and measures the worker, and waits for its jobs, which `worker_jobs` enqueues and counts.
 """

@@ -39,6 +39,11 @@ def _public_name(command: Sequence[str]) -> str:
     return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
 
 
+def describe_exit(exit_code: int) -> str:
+    """Return how a command ended, as a phrase that follows its name. A negative code stands for a signal."""
+    return f"was killed by signal {-exit_code}" if exit_code < 0 else f"exited with code {exit_code}"
+
+
 def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> None:
     """Keep only the end of a file in append mode if it is too large. Output that arrives meanwhile may be lost."""
     size = os.fstat(log.fileno()).st_size
@@ -153,6 +158,11 @@ class LoggedCommand:
         """Stop the command and its descendants."""
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
+
+    async def kill(self) -> None:
+        """End the command and its descendants with SIGKILL."""
+        if self._process is not None:
+            await self._process.stop(grace_seconds=0)
 
 
 class ScannedCommand(LoggedCommand):

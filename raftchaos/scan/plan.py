@@ -8,7 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from raftchaos.core.scan.settings import ScanSettings
+from raftchaos.core.scan.settings import ScanSettings, WorkerSettings
 from raftchaos.errors import ErrorSpec, RaftchaosError
 from raftchaos.model.spec.application import ApplicationSpec
 from raftchaos.scan.sources import DeclaredRequest
@@ -32,6 +32,19 @@ class ApplicationFile:
 
 
 @dataclass(frozen=True)
+class WorkerPlan:
+    """How to give jobs to a worker, and how to learn which of them are done."""
+
+    enqueue: tuple[str, ...]
+    """The producer: a command that speaks the protocol of `raftchaos.jobs.producer`."""
+    done: Path | str | tuple[str, ...]
+    """The file, the URL or the command that lists the IDs of the jobs that are done."""
+    faults_producer: bool = False
+    """Whether the producer's connections get the faults too."""
+    settings: WorkerSettings = field(default_factory=WorkerSettings)
+
+
+@dataclass(frozen=True)
 class ScanPlan:
     """The requests, the command and the limits of a scan."""
 
@@ -45,8 +58,10 @@ class ScanPlan:
     """Whether operations of that document are sent even if they may change data."""
     secret_dir: Path | None = None
     """The directory with the secrets that requests refer to, organized like that of a peer."""
+    worker: WorkerPlan | None = None
+    """The jobs of the command, if that is a worker. The plan then has no requests."""
     command: tuple[str, ...] = ()
-    """The command that starts the service or, if the plan has no requests, the test command."""
+    """The command that starts the service or the worker. If the plan has neither requests nor jobs, it runs tests."""
     hosts: tuple[str, ...] = ()
     """The destinations on other machines that may get faults."""
     ca_files: tuple[Path, ...] = ()
@@ -123,6 +138,7 @@ class StartProblem(StrEnum):
     NO_RESPONSE = "noResponse"
     NO_WORKING_REQUEST = "noWorkingRequest"
     TESTS_FAIL = "testsFail"
+    JOBS_NOT_DONE = "jobsNotDone"
     NO_DEPENDENCY = "noDependency"
 
 

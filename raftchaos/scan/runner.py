@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Sequence
@@ -24,6 +23,7 @@ from raftchaos.core.scan.trials import Observation, Procedure, Stage, Trial
 from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
 from raftchaos.model.scan.progress import FindingConfirmed, LearningFinished, ScanEvent, TrialStarted
 from raftchaos.model.scan.results import CheckName, NotReached, NotReachedReason, ScanResult
+from raftchaos.scan.budget import run_within_budget
 from raftchaos.scan.health import Health, ServiceDown
 from raftchaos.scan.learner import learn
 from raftchaos.scan.ports import ScanRequest, ServiceProcess
@@ -88,21 +88,8 @@ class Scanner:
     async def run(self) -> ScanResult:
         """Scan the service, and return the result. It is partial if the scan is canceled, halted or out of time."""
         started_at = now()
-        scanning = asyncio.create_task(self._scan())
-        cancellation = asyncio.create_task(self._canceled.wait())
-        try:
-            budget = self._knowledge.settings.budget_seconds
-            await asyncio.wait([scanning, cancellation], timeout=budget, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            scanning.cancel()
-            cancellation.cancel()
-            await asyncio.wait([scanning, cancellation])
-            with contextlib.suppress(ScanEnded):  # The peer has reverted the faults in that case.
-                await self._tracer.revert_all()
-        if not scanning.cancelled():
-            stopped_by = scanning.result()
-        else:
-            stopped_by = NotReachedReason.CANCELED if self._canceled.is_set() else NotReachedReason.OUT_OF_TIME
+        budget_seconds = self._knowledge.settings.budget_seconds
+        stopped_by = await run_within_budget(self._scan(), self._canceled, budget_seconds, self._tracer)
         return self._result(stopped_by, now() - started_at)
 
     async def _scan(self) -> NotReachedReason | None:

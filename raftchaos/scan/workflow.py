@@ -9,6 +9,8 @@ The steps are:
 2. Start the command, wait until the service responds, and send each request once (`readiness`).
 3. Let the `runner` learn the calls and run the trials.
 4. Store the result in the task, and stop the command.
+
+For a worker, `worker_runner` carries out the steps 2 and 3.
 """
 
 from __future__ import annotations
@@ -17,9 +19,9 @@ import asyncio
 import contextlib
 import dataclasses
 import time
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,7 +35,7 @@ from raftchaos.model.scan.results import NotReached, NotReachedReason, ScannedRe
 from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
 from raftchaos.report.scan.experiments import ApplicationSource, CommandSource, RequestSource, UrlSource
 from raftchaos.scan import openapi, readiness
-from raftchaos.scan.command import CommandRequest, LoggedCommand, ScannedCommand
+from raftchaos.scan.command import CommandRequest, LoggedCommand, ScannedCommand, describe_exit
 from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.plan import (
     ApplicationIgnored,
@@ -43,12 +45,15 @@ from raftchaos.scan.plan import (
     ScanPlan,
     StartProblem,
     StillWaitingForService,
+    WorkerPlan,
 )
 from raftchaos.scan.ports import ScanRequest, ServiceProcess
 from raftchaos.scan.runner import Scanner
 from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names, without_duplicates
 from raftchaos.scan.targets import Targets, TargetSession, select_proxies
 from raftchaos.scan.tracer import now
+from raftchaos.scan.worker_jobs import create_job_tracker
+from raftchaos.scan.worker_runner import WorkerScanner
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -95,6 +100,8 @@ class Scan:
         self.task_id = ""
         self.end_error: RaftchaosError | None = None
         """The reason why the task has no result, such as a halt. `result` is available all the same."""
+        self.jobs_error: RaftchaosError | None = None
+        """The failure of a worker's producer, or of its source of completions, that has ended the scan early."""
         self.sources: dict[str, RequestSource] = {}
         """The origin of each request by its name, for the experiments that reproduce findings."""
         self.log_file: Path | None = None
@@ -175,24 +182,47 @@ class Scan:
             )
             await stack.enter_async_context(session)
             self.task_id = session.task_id
-            subject = await self._prepare(command)
-            result = await self._run_trials(session, subject, on_event)
-            if command is not None and subject.service is not None and result.findings:
-                self.log_file = command.keep_log()
-            return result
+            if plan.worker is not None:
+                assert command is not None, "a worker has a command"
+                return await self._scan_worker(session, command, plan.worker, on_event)
+            return await self._scan_requests(session, command, on_event)
 
-    async def _run_trials(
-        self, session: ScanSession, subject: _Subject, on_event: Callable[[ScanEvent], None]
+    async def _scan_requests(
+        self, session: ScanSession, command: ScannedCommand | None, on_event: Callable[[ScanEvent], None]
     ) -> ScanResult:
-        """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
+        subject = await self._prepare(command)
         target_session = TargetSession(session, self._targets, self._created_at)
         settings = dataclasses.replace(self._plan.settings, startup_seconds=self._plan.start_timeout)
         scanner = Scanner(target_session, subject.requests, subject.service, settings, on_event)
-        trials = asyncio.create_task(scanner.run())
+        result = await self._run_trials(session, scanner.run(), scanner.cancel)
+        if command is not None and subject.service is not None and result.findings:
+            self.log_file = command.keep_log()
+        return result
+
+    async def _scan_worker(
+        self, session: ScanSession, command: ScannedCommand, worker: WorkerPlan, on_event: Callable[[ScanEvent], None]
+    ) -> ScanResult:
+        target_session = TargetSession(session, self._targets, self._created_at)
+        async with create_job_tracker(worker, command) as jobs:
+            scanner = WorkerScanner(target_session, command, jobs, self._plan, on_event)
+            speed = await scanner.prepare()
+            if not scanner.has_seen_calls:
+                raise self._no_dependency_error(command)
+            result = await self._run_trials(session, scanner.run(speed), scanner.cancel)
+        self.jobs_error = scanner.error
+        if result.findings or result.stopped_by is not None:
+            self.log_file = command.keep_log()
+        return result
+
+    async def _run_trials(
+        self, session: ScanSession, scanning: Coroutine[Any, Any, ScanResult], cancel: Callable[[], None]
+    ) -> ScanResult:
+        """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
+        trials = asyncio.create_task(scanning)
         try:
             await asyncio.wait([trials])
         except asyncio.CancelledError:
-            scanner.cancel()
+            cancel()
             await self._finish(session, await trials)
             raise
         return await self._finish(session, trials.result())
@@ -263,7 +293,7 @@ class Scan:
         if not outcome.is_good:
             ending = f"was still running after {budget_seconds:g} s"
             if outcome.exit_code is not None:
-                ending = _describe_exit(outcome.exit_code)
+                ending = describe_exit(outcome.exit_code)
             raise ScanNotStarted.because(
                 StartProblem.TESTS_FAIL,
                 f"without any fault, the test command {ending}; {command.describe_output()}",
@@ -377,6 +407,8 @@ class Scan:
         untouched = self.untouched()
         message = "the command connected to no dependency that may get faults"
         hint = "choose requests that use a database, a cache or another service; containers need configured proxies"
+        if self._plan.worker is not None:
+            hint = "stop any other worker of this queue; a worker in a container needs configured proxies"
         if untouched:
             lines = _listing([f"{entry.address}: {describe_untouched(entry.reason)}" for entry in untouched])
             message += f". These connections passed untouched:{lines}"
@@ -416,7 +448,7 @@ def _already_running_error(origin: str) -> ScanNotStarted:
 def _exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
     return ScanNotStarted.because(
         StartProblem.COMMAND_EXITED,
-        f"the command {_describe_exit(exit_code)} before the scan began; {command.describe_output()}",
+        f"the command {describe_exit(exit_code)} before the scan began; {command.describe_output()}",
         hint=f"the command must start the service and stay in the foreground{further_advice}",
     )
 
@@ -436,10 +468,6 @@ def _read_openapi_file(file: Path) -> openapi.Json:
     except OSError as error:
         raise UsageError(f"{file} cannot be read: {error.strerror}") from None
     return openapi.parse_document(content, str(file))
-
-
-def _describe_exit(exit_code: int) -> str:
-    return f"was killed by signal {-exit_code}" if exit_code < 0 else f"exited with code {exit_code}"
 
 
 def _listing(lines: Sequence[str]) -> str:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from raftchaos.model.scan.workers import WorkerFault
+
 
 @dataclass(frozen=True)
 class ScanSettings:
@@ -17,3 +19,14 @@ class ScanSettings:
     """How long a restarted service may take until it responds well."""
     budget_seconds: float = 600.0
     """The time after which the scan stops, and lists the remaining trials as not reached."""
+
+
+@dataclass(frozen=True)
+class WorkerSettings:
+    """What the scan of a worker tries, and what it demands."""
+
+    recovery_seconds: float = 30.0
+    """How long jobs may stay open after a fault while the worker finishes no job at all."""
+    forbids_duplicates: bool = False
+    """Whether a job that is done twice is a finding. It is counted in any case."""
+    faults: frozenset[WorkerFault] = frozenset(WorkerFault)

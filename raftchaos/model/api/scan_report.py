@@ -68,6 +68,15 @@ class DependencyMatrix(ApiObject, frozen=True):
     legend: str
 
 
+class TrialTable(ApiObject, frozen=True):
+    """The trials of a worker, with the counts of their jobs."""
+
+    headers: tuple[str, ...]
+    rows: tuple[tuple[str, ...], ...]
+    notes: tuple[str, ...]
+    """Sentences about the table. Code is enclosed in backticks."""
+
+
 class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The report of a scan."""
 
@@ -80,6 +89,8 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     findings: tuple[ReportedFinding, ...]
     """The new findings and then the accepted ones, each with the most severe first."""
     matrix: DependencyMatrix
+    trials: TrialTable | None = None
+    """The trials of a worker, or null if requests were scanned."""
     not_reached: tuple[str, ...]
     """Sentences about the parts of the scan that have no result. Code is enclosed in backticks."""
     untouched: tuple[str, ...]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from raftchaos.model.scan.results import CheckName, Dependency, Finding, ScannedRequest
+from raftchaos.model.scan.workers import WorkerTrial
 
 
 @dataclass(frozen=True)
@@ -49,4 +50,31 @@ class ServiceRestarting:
     """The service has exited or has not recovered, and the scan restarts it."""
 
 
-ScanEvent = LearningStarted | LearningFinished | TrialStarted | FindingConfirmed | ServiceRestarting
+@dataclass(frozen=True)
+class WorkerMeasured:
+    """The throughput and the dependencies of a worker are known. No fault has been injected yet."""
+
+    dependencies: tuple[Dependency, ...]
+    jobs_per_second: float
+    backlog: int
+    """The number of jobs that are enqueued before a fault."""
+
+
+@dataclass(frozen=True)
+class WorkerTrialStarted:
+    """The scan is about to enqueue the jobs of a trial."""
+
+    trial: WorkerTrial
+    finished_trials: int
+    planned_trials: int
+
+
+ScanEvent = (
+    LearningStarted
+    | LearningFinished
+    | TrialStarted
+    | FindingConfirmed
+    | ServiceRestarting
+    | WorkerMeasured
+    | WorkerTrialStarted
+)

@@ -1,7 +1,8 @@
 """The result of a scan: what it learned about a service, what it found, and what it could not reach.
 
 Requests and dependencies are identified by their names. The name of a dependency is the name of its proxy. Times are in
-seconds. `raftchaos.report.scan` turns these records into sentences.
+seconds. In the scan of a worker, the name of a trial takes the place of that of a request. `raftchaos.report.scan`
+turns these records into sentences.
 """
 
 from __future__ import annotations
@@ -12,11 +13,12 @@ from raftchaos.model.scan.calls import CallKind
 from raftchaos.model.scan.outcomes import Outcome
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.scan.untouched import CAPTURE_FAILURES
+from raftchaos.model.scan.workers import ScannedWorker, WorkerTrialResult
 from raftchaos.records.record import Count, Finite, Integer, Record, Text, Texts
 
 
 class CheckName(StrEnum):
-    """The checks of a scan. Each has a module in `raftchaos.core.scan.checks`."""
+    """The checks of a scan. Each check of requests has a module in `raftchaos.core.scan.checks`."""
 
     TIMEOUT = "timeout"
     RECOVERY = "recovery"
@@ -26,6 +28,11 @@ class CheckName(StrEnum):
     RETRY_STORM = "retry_storm"
     ISOLATION = "isolation"
     LATENCY_AMPLIFICATION = "latency_amplification"
+    # The checks of a worker, which `raftchaos.core.scan.worker_findings` judges.
+    UNFINISHED_JOBS = "unfinished_jobs"
+    DUPLICATE_JOBS = "duplicate_jobs"
+    WORKER_STALL = "worker_stall"
+    WORKER_EXIT = "worker_exit"
 
 
 class Severity(StrEnum):
@@ -130,6 +137,12 @@ class SequentialCalls(_TaggedEvidence, frozen=True, tag="sequential_calls"):
     slowed_seconds: Finite
 
 
+class FailedTrials(_TaggedEvidence, frozen=True, tag="failed_trials"):
+    """Any check of a worker: the trials in which it failed."""
+
+    trials: tuple[WorkerTrialResult, ...]
+
+
 Evidence = (
     StillWaiting
     | LaterRequestsFailed
@@ -142,6 +155,7 @@ Evidence = (
     | RetryAfterIgnored
     | OtherRequestsBlocked
     | SequentialCalls
+    | FailedTrials
 )
 
 
@@ -253,6 +267,18 @@ class NotReachedReason(StrEnum):
     """An operation of an OpenAPI document, such as a DELETE or a logout, works only once."""
     TOO_MANY_REQUESTS = "too_many_requests"
     """An OpenAPI document has more operations than a scan tries."""
+    UNUSED_BY_JOBS = "unused_by_jobs"
+    """The worker connected to the dependency, but did not call it while it did jobs."""
+    NO_EFFECT = "no_effect"
+    """The fault met none of the worker's calls or connections."""
+    NO_BACKLOG = "no_backlog"
+    """The worker did the jobs as fast as they were enqueued, so it was not busy when the fault began."""
+    TOO_FEW_RESETS = "too_few_resets"
+    """The worker reconnected too slowly for all resets to fit into the trial."""
+    FAILS_WITHOUT_FAULT = "fails_without_fault"
+    """Jobs were not done, or the worker failed, although the fault had no effect."""
+    CANNOT_COUNT_JOBS = "cannot_count_jobs"
+    """The producer failed, or the jobs that are done could not be read."""
     OUT_OF_TIME = "out_of_time"
     CANCELED = "canceled"
     """The user interrupted the scan, or its task was canceled or halted."""
@@ -299,6 +325,8 @@ class ScanResult(Record, frozen=True):
     duration_seconds: Finite = 0.0
     stopped_by: NotReachedReason | None = None
     """Why the scan ended early or had to leave out a request that the user named, or None."""
+    worker: ScannedWorker | None = None
+    """The worker and its trials, if the scan was one of a worker. It then has no `requests`."""
 
     @property
     def missed_dependencies(self) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ A *scan* injects faults at each call that a service makes to its *dependencies*,
 and the web console say the same.
 
 - `findings` words the evidence and the fix of a finding. `libraries` lists the settings of known client libraries.
+- `workers` words the findings about a worker, and the table of its trials.
 - `coverage` words the matrix of requests and dependencies, and what the scan did not reach or touch.
 - `html`, `markdown` and `junit` render a `ScanReport`. JSON needs no module of its own.
 - `accepted` reads and writes the file of accepted findings.

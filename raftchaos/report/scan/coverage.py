@@ -45,6 +45,12 @@ _NOT_REACHED_REASONS: Final = {
     NotReachedReason.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url`",
     NotReachedReason.NOT_REPEATABLE: "such a request works only once. Make it part of an application's `sequence`",
     NotReachedReason.TOO_MANY_REQUESTS: "there are more requests than a scan tries. Select some with `--url`",
+    NotReachedReason.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
+    NotReachedReason.NO_EFFECT: "the worker made no call that the fault affects",
+    NotReachedReason.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",
+    NotReachedReason.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
+    NotReachedReason.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
+    NotReachedReason.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
     NotReachedReason.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
     NotReachedReason.CANCELED: "the scan was stopped",
 }

@@ -121,6 +121,7 @@ def _check_spec(finding: Finding, result: ScanResult, sources: Mapping[str, Requ
     request, *blocked_requests = requests_of_experiment(finding)
     probe = _probe(request, sources[request])
     lasting_faults = [_lasting_fault(fault) for fault in finding.faults]
+    assert not isinstance(finding.evidence, results.FailedTrials), "findings about a worker have no experiment"
     match finding.evidence:
         case results.StillWaiting(waited_seconds):
             timeout = min(math.ceil(waited_seconds), _MAX_PROBE_TIMEOUT_SECONDS)

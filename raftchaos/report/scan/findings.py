@@ -12,6 +12,7 @@ from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.scan.results import CheckName, Dependency, Finding
 from raftchaos.report import fixes
 from raftchaos.report.scan.libraries import client_advice
+from raftchaos.report.scan.workers import worker_finding_title
 from raftchaos.report.text import count_of, format_duration, format_latency, format_names
 
 _TITLES: Final = {
@@ -52,6 +53,8 @@ def check_label(check: CheckName) -> str:
 
 def finding_title(finding: Finding) -> str:
     """Return a few words that name a finding's check, its dependency and its cause, which no other finding shares."""
+    if isinstance(finding.evidence, results.FailedTrials):
+        return worker_finding_title(finding.check, finding.evidence.trials[0].trial)
     if isinstance(finding.evidence, results.ServiceExited):
         return f"The service exits after a fault at {finding.dependency}"
     if isinstance(finding.evidence, results.MisleadingStatus):
@@ -72,7 +75,7 @@ def without_backticks(name: str) -> str:
 
 
 def describe_finding(finding: Finding, dependency: Dependency, accepted: AcceptedFinding | None) -> ReportedFinding:
-    """Return a finding together with its evidence and its fix in full sentences."""
+    """Return a finding about requests together with its evidence and its fix in full sentences."""
     sentences = [_evidence(finding, dependency)]
     if other_requests := [request_label(name) for name in finding.requests[1:]]:
         sentences.append(f"This also affects {format_names(other_requests)}.")
@@ -112,6 +115,7 @@ def _evidence(finding: Finding, dependency: Dependency) -> str:  # noqa: C901 - 
     request = request_label(finding.requests[0])
     name = finding.dependency
     call = finding.calls[0] if finding.calls else "a call"
+    assert not isinstance(finding.evidence, results.FailedTrials), "`workers` words the findings about a worker"
     match finding.evidence:
         case results.StillWaiting(waited_seconds):
             at_call = f" ({call})" if finding.calls else ""
@@ -176,6 +180,7 @@ def _fix(finding: Finding, dependency: Dependency) -> list[str]:
     """Return the sentences of a finding's fix, some of which may be empty."""
     name = without_backticks(finding.dependency)
     client = client_advice(dependency)
+    assert not isinstance(finding.evidence, results.FailedTrials), "`workers` words the findings about a worker"
     match finding.evidence:
         case results.StillWaiting():
             return [fixes.add_timeout(name, client.timeout)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from raftchaos.model.api.scan_report import DependencyMatrix, ReportedFinding, ScanReport
+from raftchaos.model.api.scan_report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
 from raftchaos.model.scan.results import ScanResult
 from raftchaos.report.html_page import data_table, definition_list, render_page, section, verdict_box, with_code_spans
 from raftchaos.report.markup import Markup, tag
@@ -15,8 +15,11 @@ from raftchaos.report.text import format_count, format_duration, format_latency
 def render(report: ScanReport) -> str:
     """Return the report as an HTML page."""
     result = report.result
+    subject = {"Requests": format_count(len(result.requests))}
+    if result.worker is not None:
+        subject = {"Jobs per second": f"{result.worker.jobs_per_second:.1f}"}
     facts = {
-        "Requests": format_count(len(result.requests)),
+        **subject,
         "Dependencies": format_count(len(result.dependencies)),
         "Trials": format_count(result.trials),
         "Duration": format_duration(result.duration_seconds),
@@ -27,6 +30,7 @@ def render(report: ScanReport) -> str:
     sections = [
         section("Findings", tag("ol", *findings, class_="findings")) if findings else None,
         _matrix_section(report.matrix),
+        None if report.trials is None else _trials_section(report.trials),
         _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
         _list_section("Not reached", map(with_code_spans, report.not_reached)),
         _list_section("Not touched", map(with_code_spans, report.untouched)),
@@ -60,6 +64,11 @@ def _matrix_section(matrix: DependencyMatrix) -> Markup | None:
         tag("p", matrix.legend, class_="hint"),
         *(tag("p", note) for note in matrix.notes),
     )
+
+
+def _trials_section(table: TrialTable) -> Markup:
+    notes = (tag("p", *with_code_spans(note), class_="hint") for note in table.notes)
+    return section("Trials", data_table(table.headers, table.rows), *notes)
 
 
 def _list_section(title: str, entries: Iterable[Sequence[str]]) -> Markup | None:

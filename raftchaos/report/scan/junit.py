@@ -42,6 +42,8 @@ def render(report: ScanReport) -> str:
         for dependency, cell in zip(matrix.dependencies, row.cells, strict=True)
         if cell.need is not Need.UNUSED
     ]
+    if report.trials is not None:
+        matrix_lines += [" | ".join(row) for row in (report.trials.headers, *report.trials.rows)]
     untouched_lines = [f"Not touched: {destination}" for destination in report.untouched]
     return render_suites([build_suite("scan", cases, [report.summary, *matrix_lines, *matrix.notes, *untouched_lines])])
 

@@ -26,6 +26,11 @@ def _lines(report: ScanReport) -> Iterator[str]:
         rows = [[row.request, *(cell.text for cell in row.cells)] for row in matrix.rows]
         yield from table_lines(["request", *matrix.dependencies], rows)
         yield from ("", escape(" ".join((matrix.legend, *matrix.notes))))
+    if report.trials is not None:
+        yield from ("", "## Trials", "")
+        yield from table_lines(report.trials.headers, report.trials.rows)
+        for note in report.trials.notes:
+            yield from ("", escape_outside_code(note))
     yield from _list_lines("Accepted findings", map(escape, acceptance_notes(report)))
     yield from _list_lines("Not reached", map(escape_outside_code, report.not_reached))
     yield from _list_lines("Not touched", map(escape_outside_code, report.untouched))

@@ -10,30 +10,28 @@ from msgspec.structs import replace
 from raftchaos.model.api.scan_report import FORMAT_VERSION, AcceptedFinding, ReportedFinding, ScanReport
 from raftchaos.model.api.tasks import TaskView
 from raftchaos.model.explanations import explain_verdict
-from raftchaos.model.scan.results import Dependency, NotReachedReason, ScanResult, Severity
+from raftchaos.model.scan.results import Dependency, FailedTrials, Finding, NotReachedReason, ScanResult, Severity
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.report.scan.coverage import dependency_matrix, describe_destinations, describe_not_reached
 from raftchaos.report.scan.findings import describe_finding
+from raftchaos.report.scan.workers import describe_worker_finding, trial_table
 from raftchaos.report.text import as_sentence, count_of, format_duration, format_names
 
 _EARLY_ENDINGS: Final = {
     NotReachedReason.OUT_OF_TIME: "ran out of time",
     NotReachedReason.REQUEST_FAILS: "left out a request that fails even without faults",
     NotReachedReason.SERVICE_DOWN: "ended early, because the service was down",
+    NotReachedReason.NO_BACKLOG: "could not keep the worker busy",
+    NotReachedReason.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
+    NotReachedReason.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",
 }
 
 
 def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = ()) -> ScanReport:
     """Return the report of a scan. The findings that are listed in `accepted` do not fail it."""
     accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
-    dependencies = {dependency.name: dependency for dependency in result.dependencies}
     findings = [
-        describe_finding(
-            finding,
-            dependencies.get(finding.dependency, Dependency(finding.dependency, protocol="")),
-            accepted_by_fingerprint.get(finding.fingerprint),
-        )
-        for finding in result.findings
+        _describe(finding, result, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings
     ]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
     found_fingerprints = {finding.fingerprint for finding in findings}
@@ -44,11 +42,21 @@ def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[
         summary=_summary(result, findings),
         findings=tuple(findings),
         matrix=dependency_matrix(result),
+        trials=trial_table(result),
         not_reached=describe_not_reached(result),
         untouched=describe_destinations(result.untouched),
         absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
         result=result,
     )
+
+
+def _describe(finding: Finding, result: ScanResult, accepted: AcceptedFinding | None) -> ReportedFinding:
+    dependencies = {dependency.name: dependency for dependency in result.dependencies}
+    dependency = dependencies.get(finding.dependency, Dependency(finding.dependency, protocol=""))
+    if isinstance(finding.evidence, FailedTrials):
+        library = "" if result.worker is None else result.worker.library
+        return describe_worker_finding(finding, finding.evidence.trials, dependency, library, accepted)
+    return describe_finding(finding, dependency, accepted)
 
 
 def scan_report_of(task: TaskView) -> ScanReport | None:

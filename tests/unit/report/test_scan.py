@@ -34,7 +34,7 @@ def junit_results(report: ScanReport) -> dict[str, str]:
 
 
 def test_every_kind_of_evidence_is_worded() -> None:
-    assert {type(example.evidence) for example in FINDINGS} == set(get_args(results.Evidence))
+    assert {type(example.evidence) for example in FINDINGS} == set(get_args(results.Evidence)) - {results.FailedTrials}
     texts = {
         reported.fingerprint: reported.text.replace("\xa0", " ") for reported in build_scan_report(RESULT).findings
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from raftchaos.core.scan import faults, matrix
+from raftchaos.core.scan.checks import CHECKS
 from raftchaos.core.scan.checks.base import Weakness
 from raftchaos.core.scan.findings import Conclusions
 from raftchaos.core.scan.minimal_sets import SetResult, search_minimal_sets
@@ -100,7 +101,7 @@ def test_a_command_gets_its_slowest_trial_last():
 def test_every_check_that_a_command_does_not_get_is_listed():
     schedule = Schedule(knowledge_of(profile("pytest", [call("postgresql", "INSERT orders")])))
     tried = {check for (planned,) in drain(schedule) for check in planned.checks}
-    assert {entry.check for entry in schedule.impossible} == set(CheckName) - tried
+    assert {entry.check for entry in schedule.impossible} == {check.name for check in CHECKS} - tried
 
 
 def test_one_root_cause_is_one_finding_and_what_was_not_reached_has_not_passed():

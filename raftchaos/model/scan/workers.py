@@ -1,0 +1,101 @@
+"""The trials of a scan of a worker, and what became of their jobs.
+
+A *worker* is a program that takes jobs from a queue. Each *trial* enqueues jobs of its own, injects one kind of fault,
+and counts how often each job is done. Times are in seconds.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from raftchaos.records.record import Count, Finite, Integer, Record, Text, Texts
+
+
+class WorkerFault(StrEnum):
+    """The kinds of fault that a scan of a worker tries, in the order in which it tries them."""
+
+    RESTART = "restart"
+    """The dependency closes its connections, and refuses new ones for a while."""
+    PAUSE = "pause"
+    """The dependency stands still, and then carries out what was sent meanwhile."""
+    LOST_REPLY = "lost-reply"
+    """The dependency carries out a call, and the connection breaks before the reply arrives."""
+    HALF_OPEN = "half-open"
+    """The open connections go silent for good, while new ones work."""
+    DEMOTION = "demotion"
+    """The dependency is a read-only replica for a while."""
+    RESETS = "resets"
+    """The connections are reset many times, each time as soon as the worker is given jobs again."""
+    KILL = "kill"
+    """All processes of the worker get SIGKILL, and the worker is started again."""
+
+
+class WorkerTrial(Record, frozen=True):
+    """One kind of fault at one dependency."""
+
+    fault: WorkerFault
+    dependency: Text = ""
+    """The name of the dependency. It is empty if the worker is killed."""
+    call: Text = ""
+    """The name of the call at which the fault strikes, or an empty string if it affects whole connections."""
+    is_idle: bool = False
+    """Whether the worker waits for jobs when the fault begins. Otherwise it has a backlog."""
+
+    @property
+    def name(self) -> str:
+        """The name under which results list the trial, such as "lost-reply BLMOVE". It is unique for a dependency."""
+        if self.fault is WorkerFault.LOST_REPLY:
+            return f"{self.fault} {self.call}"
+        return f"{self.fault} while idle" if self.is_idle else self.fault.value
+
+
+class WorkerState(StrEnum):
+    """The state in which a trial left the worker."""
+
+    WORKING = "working"
+    """It did a job that was enqueued after the fault."""
+    EXITED = "exited"
+    STALLED = "stalled"
+    """It was still running, but did no job that was enqueued after the fault."""
+
+
+class WorkerTrialResult(Record, frozen=True, kw_only=True):
+    """What a trial did to the worker and to the trial's own jobs."""
+
+    trial: WorkerTrial
+    injections: Count
+    """How often the fault took effect, such as the number of lost replies."""
+    backlog: Count
+    """The number of jobs that were waiting or running when the fault began."""
+    enqueued: Count
+    """The number of jobs that the producer confirmed."""
+    not_done: Count = 0
+    """The number of confirmed jobs that were not done when the trial ended."""
+    not_done_examples: Texts = ()
+    """The IDs of the first few of those jobs."""
+    done_later: Count = 0
+    """How many of those jobs were done by the end of the scan, which has restarted the worker meanwhile."""
+    done_twice: Count = 0
+    """The number of jobs that were done more than once by the end of the scan."""
+    waited_seconds: Finite = 0.0
+    """The time from the end of the fault to the end of the trial."""
+    worker: WorkerState = WorkerState.WORKING
+    exit_code: Integer | None = None
+    """If the worker has exited: its exit code, or the negated number of the signal that ended it."""
+
+    @property
+    def has_damage(self) -> bool:
+        """Whether jobs were not done, or the worker did not go on by itself."""
+        return self.not_done > 0 or self.worker is not WorkerState.WORKING
+
+
+class ScannedWorker(Record, frozen=True, kw_only=True):
+    """A worker without faults, and the results of its trials."""
+
+    jobs_per_second: Finite
+    """The throughput without faults."""
+    baseline_jobs: Count
+    """The number of jobs that belong to no trial, such as those with which the throughput was measured."""
+    library: Text = ""
+    """The queue library that the worker's command names, such as `celery`, or an empty string."""
+    trials: tuple[WorkerTrialResult, ...] = ()

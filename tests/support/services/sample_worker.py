@@ -1,0 +1,89 @@
+"""A job queue on Redis with a producer and a worker, into which the tests of the scan plant weaknesses.
+
+    python sample_worker.py enqueue PORT QUEUE    # Also appends the ID of each accepted job to enqueued.log.
+    python sample_worker.py MODE PORT QUEUE       # Appends the ID of each job that it does to done.log.
+
+The worker moves a job to a second list while it runs. In the mode `sound`, it puts that list back whenever it connects,
+and now and then while it is idle. The other modes each have one weakness:
+
+- `strands`: it never puts jobs back, and moves several at a time.
+- `exits`: it exits at the first error.
+- `stalls`: after the first error, it keeps running but takes no more jobs.
+- `no-timeout`: it waits forever on a silent connection.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+import time
+from pathlib import Path
+
+from redis import Redis, RedisError
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+EXIT_CODE = 3
+_JOB_SECONDS = float(os.environ.get("JOB_SECONDS", "0.02"))
+_PREFETCH_COUNT = 3
+_FETCH_SECONDS = 1
+_TIMEOUT_SECONDS = 3.0
+_RECONNECT_SECONDS = 0.1
+
+
+def connect(port: int, timeout: float | None) -> Redis:
+    """Return a client that leaves all retries to its caller."""
+    return Redis("127.0.0.1", port, socket_timeout=timeout, retry=Retry(NoBackoff(), 0), decode_responses=True)
+
+
+def append_line(file_name: str, line: str) -> None:
+    with Path(file_name).open("a") as file:
+        file.write(f"{line}\n")
+
+
+def produce(port: int, queue: str) -> None:
+    redis = connect(port, _TIMEOUT_SECONDS)
+    for line in sys.stdin:
+        try:
+            redis.rpush(queue, line.strip())
+        except RedisError as error:
+            print(f"error {error}", flush=True)
+        else:
+            append_line("enqueued.log", line.strip())
+            print("ok", flush=True)
+
+
+def consume(redis: Redis, queue: str, *, strands_jobs: bool) -> None:
+    """Do jobs until Redis fails."""
+    running = f"{queue}:running"
+    while True:
+        while not strands_jobs and redis.lmove(running, queue, "RIGHT", "LEFT"):
+            pass
+        while job := redis.blmove(queue, running, _FETCH_SECONDS):
+            prefetched = [redis.lmove(queue, running) for _ in range(_PREFETCH_COUNT if strands_jobs else 0)]
+            for job_id in map(str, filter(None, [job, *prefetched])):
+                time.sleep(_JOB_SECONDS)
+                append_line("done.log", job_id)
+                redis.lrem(running, 1, job_id)
+
+
+def work(mode: str, port: int, queue: str) -> None:
+    while True:
+        try:
+            with connect(port, None if mode == "no-timeout" else _TIMEOUT_SECONDS) as redis:
+                consume(redis, queue, strands_jobs=mode == "strands")
+        except RedisError as error:
+            print(error, flush=True)
+            if mode == "exits":
+                sys.exit(EXIT_CODE)
+            if mode == "stalls":
+                threading.Event().wait()
+            time.sleep(_RECONNECT_SECONDS)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "enqueue":
+        produce(int(sys.argv[2]), sys.argv[3])
+    else:
+        work(sys.argv[1], int(sys.argv[2]), sys.argv[3])
