@@ -150,11 +150,10 @@ def _any_matches(patterns: Sequence[Glob], texts: Sequence[str]) -> bool:
 
 def path_of(head: RequestHead) -> str:
     """Return the percent-decoded path of a request, without its query."""
-    target = head.target
+    target = head.target.partition(b"?")[0]  # The query goes first, because it may contain "/" and "://".
     if not target.startswith(b"/") and b"://" in target:  # The absolute form (RFC 9112, 3.2.2).
         target = b"/" + target.partition(b"://")[2].partition(b"/")[2]
-    path = target.partition(b"?")[0]
-    return (unquote_to_bytes(path) if _PERCENT_SIGN in path else path).decode("utf-8", "replace")
+    return (unquote_to_bytes(target) if _PERCENT_SIGN in target else target).decode("utf-8", "replace")
 
 
 def header_values(head: RequestHead, name: str) -> list[str]:

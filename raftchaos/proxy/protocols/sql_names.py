@@ -1,8 +1,8 @@
 """Short names for SQL statements, made of the verb and the table, such as `update orders`.
 
-Everything from the first literal onward is ignored. A name therefore never contains a value, regardless of the server's
-quoting rules. Only in a `WITH` statement, whose verb comes late, are literals skipped, as far as all rules agree on
-where they end.
+Everything from the first literal onward is ignored, and so is everything from a comment whose end is uncertain, such as
+a nested one. A name therefore never contains a value or a word of a comment, regardless of the server's quoting rules.
+Only in a `WITH` statement, whose verb comes late, are literals skipped, as far as all rules agree on where they end.
 """
 
 from __future__ import annotations
@@ -29,37 +29,29 @@ _VERBS_WITHOUT_TABLE: Final = frozenset(
 )
 _MODIFIERS: Final = frozenset((b"only", b"table", b"tables", b"ignore", b"low_priority", b"lateral"))
 """The keywords that are skipped where a table's name is expected."""
-_IGNORED_TEXT: Final = {
-    False: re.compile(rb"/\*.*?(?:\*/|\Z)|--[^\n]*|(?:'|\$(?!\d)).*", re.DOTALL),
-    True: re.compile(rb"/\*.*?(?:\*/|\Z)|(?:--|#)[^\n]*|['\"].*", re.DOTALL),
-}
-"""Patterns for comments and for everything from the first literal onward. The key is True for MySQL's syntax."""
 _WITH_STATEMENT: Final = re.compile(rb"(?:\s++|/\*.*?\*/|--[^\n]*+)*+with\b", re.DOTALL | re.IGNORECASE)
-_LITERAL_OR_COMMENT: Final = {
-    False: re.compile(
-        rb"""
-        (?P<identifier>"[^"'$/-]*+")
-        | /\*(?:(?!/\*).)*?\*/ | --[^\n]*+
-        | '(?:[^'\\]|\\[^'])*+'
-        | (?<![\w\x80-\xff])(?P<tag>\$(?!\d)\w*+\$).*?(?P=tag)
-        | (?:['"]|/\*|\$(?!\d)).*
-        """,
-        re.DOTALL | re.VERBOSE,
-    ),
-    True: re.compile(
-        rb"""
-        (?P<identifier>`[^`'"\#/-]*+`)
-        | /\*(?!M?!).*?\*/ | (?:--\s|\#)(?<!\n)[^\n]*+
-        | '(?:[^'\\]|\\[^'])*+' | "(?:[^"\\]|\\[^"])*+"
-        | (?:['"`]|/\*).*
-        """,
-        re.DOTALL | re.VERBOSE,
-    ),
+_QUOTED_NAME_OR_COMMENT: Final = {
+    False: rb"""(?P<identifier>"[^"'$/-]*+") | /\*(?:(?!/\*).)*?\*/ | --[^\r\n]*+""",
+    True: rb"""(?P<identifier>`[^`'"\#/-]*+`) | /\*(?!M?!).*?\*/ | /\*[^'"`]*?\*/ | (?:--\s|\#)(?<!\n)[^\n]*+""",
 }
-"""Patterns for quoted names, comments and literals. The key is True for MySQL's syntax.
-
-The last alternative takes the whole rest after anything whose end is uncertain, such as a quote after a backslash.
-"""
+"""Patterns for the quoted names and comments whose end is certain. In all tables here, True stands for MySQL."""
+_LITERAL: Final = {
+    False: rb"""'(?:[^'\\]|\\[^'])*+' | (?<![\w\x80-\xff])(?P<tag>\$(?!\d)\w*+\$).*?(?P=tag)""",
+    True: rb"""'(?:[^'\\]|\\[^'])*+' | "(?:[^"\\]|\\[^"])*+" """,
+}
+"""Patterns for the literals whose end is certain, which excludes those with a quote after a backslash."""
+_REST: Final = {False: rb"""(?:['"]|/\*|\$(?!\d)).*""", True: rb"""(?:['"`]|/\*|--).*"""}
+"""Patterns for everything from the start of any other quoted text or comment onward."""
+_IGNORED_TEXT: Final = {
+    mysql: re.compile(b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _REST[mysql])), re.DOTALL | re.VERBOSE)
+    for mysql in (False, True)
+}
+_IGNORED_TEXT_IN_WITH: Final = {
+    mysql: re.compile(
+        b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _LITERAL[mysql], _REST[mysql])), re.DOTALL | re.VERBOSE
+    )
+    for mysql in (False, True)
+}
 _TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
 _LONG_NUMBER: Final = re.compile(rb"\d{3,}")
@@ -80,8 +72,12 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
     if has_table:
         return name
     if _WITH_STATEMENT.match(statement):
-        statement = _LITERAL_OR_COMMENT[mysql].sub(lambda match: match["identifier"] or b" ", statement)
+        statement = _IGNORED_TEXT_IN_WITH[mysql].sub(_keep_quoted_name, statement)
     return _parse_name(statement, mysql)
+
+
+def _keep_quoted_name(match: re.Match[bytes]) -> bytes:
+    return match["identifier"] or b" "
 
 
 @lru_cache(maxsize=512)
@@ -89,7 +85,7 @@ def _parse_name(statement: bytes, mysql: bool) -> str:
     verb = b""
     parenthesis_depth = 0
     awaited_keyword = b""
-    for index, token in enumerate(_TOKEN.finditer(_IGNORED_TEXT[mysql].sub(b" ", statement))):
+    for index, token in enumerate(_TOKEN.finditer(_IGNORED_TEXT[mysql].sub(_keep_quoted_name, statement))):
         word = token[0].lower()
         if verb and not parenthesis_depth and not awaited_keyword and word not in _MODIFIERS:
             # This word is in the position of the table's name.

@@ -13,6 +13,8 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
+from raftchaos.proxy.engine.matcher import path_of
+from raftchaos.proxy.protocols.http1.parser import parse_request
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
@@ -58,12 +60,21 @@ def test_a_statement_is_named_by_its_verb_and_table(statement: str, name: str) -
     assert statement_name(statement.encode()) == name
 
 
+@pytest.mark.parametrize("target", ["/?a=/secret", "http://shop?a=/secret", "http://shop/?a=http://b/secret"])
+def test_no_part_of_a_query_gets_into_a_path(target: str) -> None:
+    assert path_of(parse_request(f"GET {target} HTTP/1.1\r\n\r\n".encode())) == "/"
+
+
 @pytest.mark.parametrize("dialect", ["postgresql", "mysql"])
 def test_no_value_gets_into_a_name(dialect: str) -> None:
     rng = random.Random(1)
     words = ["select", "from", "update", "insert into", "with", "call", "(", ")", "=", ",", "a", "$1", "4711"]
     values = ["'from secret'", "'\\' from secret'", "'''secret'", "/* from secret */", "-- from secret\n"]
     values += ['"from secret"', "# from secret\n"] if dialect == "mysql" else ["$$ from secret $$", "$a$secret$a$"]
+    if dialect == "mysql":
+        values += ["--'\n from secret'", "/*! '*/ from secret' */", "`/*` '*/ from secret'"]
+    else:
+        values += ["/* /* */ from secret */", "--\r'\n from secret'", "\"/*\" '*/ from secret'"]
     for _ in range(3000):
         statement = " ".join(rng.choice(rng.choice([words, words, values])) for _ in range(rng.randint(1, 7)))
         name = statement_name(statement.encode(), mysql=dialect == "mysql")
