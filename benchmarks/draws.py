@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
-from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TrialToken
+from raftchaos.core.explore.messages import Assignment, EndpointAssignment, TokenKey, TrialToken
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.explore.findings import Candidate, Exploration
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Send
@@ -38,6 +38,8 @@ _RESPONSE: Final = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConten
 _DOWN: Final = Candidate("stock", "down", "http_error", {"statusCode": 503})
 _SLOW: Final = Candidate("stock", "slow", "latency", {"latencyMs": 1.0})
 _MARKS: Final = Candidate("shop", "", "http_modify", {"direction": "upstream", "setHeaders": {"baggage": "a=b"}})
+_KEY: Final = TokenKey(bytes(32), age=0.0)
+_NEVER: Final = 1e6
 _ASSIGNMENT: Final = Assignment(
     (EndpointAssignment("GET /api/stock/{id}", 1.0, tuple(TrialToken(n, (0, 5)) for n in range(_REPETITIONS))),)
 )
@@ -50,7 +52,8 @@ def _explore(proxy: str, assignment: Assignment | None = None) -> Case:
         exploration = Exploration("shop", (_DOWN, _SLOW), customers_share=1.0)
         fault = Explore.from_parameters({"exploration": to_plain(exploration)}, 1)
         fault.bind_to_proxy(ProxySpec(proxy, "127.0.0.1:1", "127.0.0.1:2"))
-        fault.exchange(assignment, 1.0, 1e6)
+        fault.exchange(Assignment(key=_KEY), 1.0, 1.0)
+        fault.exchange(assignment, 1.0, _NEVER)
         return fault.active_parts(1.0)
 
     return make_faults
@@ -95,9 +98,10 @@ def microseconds(faults: Sequence[TrafficFault], requests: Sequence[bytes]) -> f
 def main() -> None:
     """Print the minimum of several alternating rounds."""
     codec = TrialHeaderCodec("baggage", 1)
+    codec.set_key(_KEY, 1.0)
     for name, (search, faults, token_faults) in CASES.items():
         members = (
-            b"" if token_faults is None else b"," + codec.encode_token(TrialToken(number, token_faults))
+            b"" if token_faults is None else b"," + codec.encode_token(TrialToken(number, token_faults), _NEVER)
             for number in range(_REPETITIONS)
         )
         requests = [_HEAD % pair for pair in enumerate(members)]

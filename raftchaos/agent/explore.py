@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import secrets
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -28,7 +29,7 @@ from msgspec.structs import replace
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.wakeups import wait_for_event, watch_state
 from raftchaos.core.explore.engine import SearchEngine
-from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
+from raftchaos.core.explore.messages import TOKEN_KEY_BYTES, Assignment, TokenKey, TrialReport, merge_reports
 from raftchaos.core.explore.participants import may_assign_trials
 from raftchaos.core.explore.retention import MIN_WRITE_INTERVAL_SECONDS, is_write_due
 from raftchaos.core.fsm import run_reasons
@@ -48,6 +49,9 @@ _MIN_ASSIGNMENT_INTERVAL_SECONDS: Final = 0.1
 
 An assignment that was sent sooner would replace trials that the node has not performed yet.
 """
+
+_KEY_DISTRIBUTION_SECONDS: Final = 2 * _REPORT_INTERVAL_SECONDS
+"""The time between the first assignment with a new key and the first trial, in which every node learns the key."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -173,6 +177,18 @@ class _ActiveSearch:
     """Whether the findings may have changed since they were last written."""
     next_assignment_at: dict[str, float] = field(default_factory=dict)
     """The earliest time at which each node may get its next assignment, by node name."""
+    token_secret: bytes = field(default_factory=lambda: secrets.token_bytes(TOKEN_KEY_BYTES), repr=False)
+    """The secret that signs trial tokens. It is never stored, and so ends with this leader's term."""
+    key_first_sent_at: float | None = None
+
+    def next_assignment(self, now: float, node: str) -> Assignment:
+        """Return a node's next assignment, which holds only the key for tokens while that key is new."""
+        if self.key_first_sent_at is None:
+            self.key_first_sent_at = now
+        key = TokenKey(self.token_secret, age=now - self.key_first_sent_at)
+        if key.age < _KEY_DISTRIBUTION_SECONDS:
+            return Assignment(key=key)
+        return replace(self.engine.next_assignment(int(now * 1000), node), key=key)
 
 
 class SearchCoordinator:
@@ -234,8 +250,7 @@ class SearchCoordinator:
             ):
                 search.next_assignment_at[sender] = now + _MIN_ASSIGNMENT_INTERVAL_SECONDS
                 self._peer.bus.send(
-                    sender,
-                    AssignmentMessage(task.id, search.term, search.engine.next_assignment(int(now * 1000), sender)),
+                    sender, AssignmentMessage(task.id, search.term, search.next_assignment(now, sender))
                 )
 
     def _write_findings(self, task: Task, search: _ActiveSearch) -> None:

@@ -25,6 +25,7 @@ from raftchaos.records.record import Count, Finite, Record, Text
 
 WILDCARD: Final = "{any}"
 """The placeholder in an endpoint's path for a variable segment, such as a product name."""
+TOKEN_KEY_BYTES: Final = 32
 _MAX_PATH_SEGMENTS: Final = 8
 
 
@@ -51,12 +52,22 @@ class EndpointAssignment(Record, frozen=True, array_like=True):
     """The tokens in the order of use. The entry selects a request without regard to the faults of the next token."""
 
 
+class TokenKey(Record, frozen=True, array_like=True):
+    """The key with which the entry signs tokens and the other proxies verify them. Each leader chooses a new one."""
+
+    secret: Annotated[bytes, Meta(min_length=TOKEN_KEY_BYTES, max_length=TOKEN_KEY_BYTES)]
+    age: Finite
+    """The seconds since the leader chose the key. Tokens expire by this clock, so nodes need no common wall clock."""
+
+
 class Assignment(Record, frozen=True, omit_defaults=True):
     """A node's instructions for the next `limits.TRIAL_LIFETIME` seconds, which replace the previous ones."""
 
     endpoints: Annotated[tuple[EndpointAssignment, ...], Meta(max_length=limits.MAX_EXPLORE_ENDPOINTS)] = ()
     global_fault: FaultIndex | None = None
     """The global fault to activate, if any."""
+    key: TokenKey | None = None
+    """The key for tokens, or None to keep the last one. Without any key, no token is attached or obeyed."""
 
 
 class ResponseClass(IntEnum):

@@ -11,15 +11,16 @@ value for HTTP/2.
 from __future__ import annotations
 
 import hashlib
+import hmac
+import math
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import unquote_to_bytes
-from zlib import crc32
 
 from msgspec.structs import replace
 
-from raftchaos.core.explore.messages import TrialToken
+from raftchaos.core.explore.messages import TokenKey, TrialToken
 from raftchaos.proxy.protocols.http1.parser import HeaderFields, RequestHead
 
 ALTERED_TOKEN: Final = (-1, b"")
@@ -34,14 +35,29 @@ _MAX_PERCENT_DECODINGS: Final = 4
 
 Each service in the call chain may decode the header once, which could reveal a token that was encoded several times.
 """
-_TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{8})[._](([0-9]{1,18})[._]([0-9-]{0,64})))?"
-"""Groups: the tag, the checksum, the payload, and within the payload the trial number and the fault indexes."""
+_MAC_BYTES: Final = 8
+"""The length of a token's signature. Each guess costs a request, so 64 bits are enough."""
+_TOKEN_PATTERN: Final = rb"(?:([0-9a-f]{8})([0-9a-f]{16})[._](([0-9]{1,9})[._]([0-9]{1,18})[._]([0-9-]{0,64})))?"
+"""Groups: the tag, the signature, the payload, and within the payload the expiry, trial number and fault indexes."""
+
+
+class _SigningKey(NamedTuple):
+    """A key for tokens, and the time on this process's clock at which the leader chose it."""
+
+    secret: bytes
+    chosen_at: float
+
+    def sign(self, payload: bytes) -> bytes:
+        """Return the payload's message authentication code (keyed BLAKE2, RFC 7693) in hexadecimal digits."""
+        return hashlib.blake2s(payload, key=self.secret, digest_size=_MAC_BYTES).hexdigest().encode()
 
 
 class TrialHeaderCodec:
     """Encodes and decodes the trial tokens of one experiment in one header.
 
-    A token is `<tag><checksum>.<trial number>.<faults>`. The tag is a hash of the seed, and identifies the experiment.
+    A token is `<tag><signature>.<expiry>.<trial number>.<faults>`. The tag is a hash of the seed, and identifies the
+    experiment. The signature needs the leader's key, so a client cannot make a token. The expiry is in whole seconds
+    since the leader chose that key, and limits the use of a token that a service has revealed.
     In a header from `_LIST_HEADERS`, the token is the member `raftchaos=TOKEN`.
 
     Any other header is treated as opaque text. Some services propagate such text only if it consists of letters,
@@ -52,60 +68,73 @@ class TrialHeaderCodec:
         """Create the codec. `header` is the name of the header, in lower case."""
         self._header = header.encode()
         self._tag = hashlib.blake2b(b"%d" % seed, digest_size=4).hexdigest().encode()
-        self._salt = int(self._tag, 16)
+        self._keys: list[_SigningKey] = []  # The newest key is first.
         if header in _LIST_HEADERS:
-            self._key = b"raftchaos="
+            self._member_prefix = b"raftchaos="
             self._field_separator = b"."
             self._member_separator = b","
-            key_pattern = rb"(?:\A|,)[\s+]*raftchaos[\s+]*=[\s+]*"  # Some services encode a space as a plus.
+            prefix_pattern = rb"(?:\A|,)[\s+]*raftchaos[\s+]*=[\s+]*"  # Some services encode a space as a plus.
         else:
-            self._key = b"raftchaos_"
+            self._member_prefix = b"raftchaos_"
             self._field_separator = b"_"
             self._member_separator = b"-"
-            key_pattern = rb"raftchaos_"
+            prefix_pattern = rb"raftchaos_"
         self._is_tracestate = header == "tracestate"
-        self._search_token = re.compile(key_pattern + _TOKEN_PATTERN).search
-        self._search_key = re.compile(key_pattern, re.I).search
+        self._search_token = re.compile(prefix_pattern + _TOKEN_PATTERN).search
+        self._search_prefix = re.compile(prefix_pattern, re.I).search
         # Servers that follow CGI treat `-` and `_` in a header's name as the same character.
         name_pattern = b"[-_]".join(map(re.escape, re.split(rb"[-_]", self._header)))
         self._header_line = re.compile(rb"\n%s[ \t]*:([^\r\n]*(?:\r?\n[ \t][^\r\n]*)*)\r?" % name_pattern, re.I)
+
+    @property
+    def has_key(self) -> bool:
+        """Whether tokens can be encoded."""
+        return bool(self._keys)
+
+    def set_key(self, key: TokenKey, received_at: float) -> None:
+        """Use the leader's key. The previous leader's key stays valid for the requests that are still in flight."""
+        previous_keys = [known_key for known_key in self._keys if known_key.secret != key.secret]
+        self._keys = [_SigningKey(key.secret, received_at - key.age), *previous_keys[:1]]
 
     def _values(self, head: RequestHead) -> Sequence[bytes]:
         if isinstance(head.fields, bytes):
             return self._header_line.findall(head.fields)
         return [value for name, value in head.fields if name == self._header]
 
-    def read(self, head: RequestHead) -> tuple[int, bytes] | None:
+    def read(self, head: RequestHead, now: float) -> tuple[int, bytes] | None:
         """Return the trial number and the fault indexes from a request's token. The indexes are joined by `-`.
 
-        Return None if the request has no token of this experiment, and `ALTERED_TOKEN` if its token has been altered.
+        Return None if the request has no unexpired token of this experiment, and `ALTERED_TOKEN` if its token has been
+        altered or forged.
         """
         values = self._values(head)
         if not values:
             return None
         text = b",".join(values)
         match = self._search_token(text)
-        if b"%" in text and (match is None or self._parse_token(match) is ALTERED_TOKEN):
+        if b"%" in text and (match is None or self._parse_token(match, now) is ALTERED_TOKEN):
             match = self._search_token(unquote_to_bytes(text))
         if match is None:
             return ALTERED_TOKEN if b"RAFTCHAOS" in text else None  # A service may have uppercased the header.
-        return self._parse_token(match)
+        return self._parse_token(match, now)
 
-    def _parse_token(self, match: re.Match[bytes]) -> tuple[int, bytes] | None:
-        tag, checksum, payload, number, fault_indexes = match.groups()
-        if tag != self._tag:
-            # A key without a well-formed token has been altered. A different tag belongs to another experiment.
+    def _parse_token(self, match: re.Match[bytes], now: float) -> tuple[int, bytes] | None:
+        tag, signature, payload, expiry, number, fault_indexes = match.groups()
+        if tag != self._tag or not self._keys:
+            # A name without a well-formed token has been altered. A different tag belongs to another experiment.
             return ALTERED_TOKEN if tag is None else None
-        return (int(number), fault_indexes) if int(checksum, 16) == crc32(payload, self._salt) else ALTERED_TOKEN
+        for key in self._keys:
+            if hmac.compare_digest(signature, key.sign(payload)):
+                return (int(number), fault_indexes) if now < key.chosen_at + int(expiry) else None
+        return ALTERED_TOKEN
 
-    def encode_token(self, token: TrialToken) -> bytes:
-        """Return the header member that carries a token."""
-        payload = b"%d%s%s" % (
-            token.number,
-            self._field_separator,
-            b"-".join([b"%d" % fault for fault in token.faults]),
-        )
-        return b"%s%s%08x%s%s" % (self._key, self._tag, crc32(payload, self._salt), self._field_separator, payload)
+    def encode_token(self, token: TrialToken, expires_at: float) -> bytes:
+        """Return the header member that carries a token until the time `expires_at`. This requires `has_key`."""
+        key = self._keys[0]
+        expiry = max(math.ceil(expires_at - key.chosen_at), 0)
+        fault_indexes = b"-".join([b"%d" % fault for fault in token.faults])
+        payload = self._field_separator.join((b"%d" % expiry, b"%d" % token.number, fault_indexes))
+        return b"%s%s%s%s%s" % (self._member_prefix, self._tag, key.sign(payload), self._field_separator, payload)
 
     def add_token(self, head: RequestHead, member: bytes) -> RequestHead:
         """Return the head with `member` added to the header.
@@ -138,7 +167,7 @@ class TrialHeaderCodec:
     def remove_tokens(self, head: RequestHead) -> RequestHead:
         """Return the head without the members that resemble a trial token. If there are none, return `head` itself."""
         values = self._values(head)
-        if not (values and any(map(self._mentions_key, values))):
+        if not (values and any(map(self._mentions_prefix, values))):
             return head
         if isinstance(head.fields, bytes):
             return replace(head, fields=self._header_line.sub(self._strip_line, head.fields))
@@ -146,7 +175,7 @@ class TrialHeaderCodec:
         return replace(head, fields=tuple((name, value) for name, value in remaining if value or name != self._header))
 
     def _strip_line(self, line: re.Match[bytes]) -> bytes:
-        if not self._mentions_key(line[1]):
+        if not self._mentions_prefix(line[1]):
             return line[0]
         # Join continuation lines first. If a member were removed from one, the blank line left over could look like the
         # end of the head.
@@ -158,12 +187,12 @@ class TrialHeaderCodec:
 
     def _strip_value(self, value: bytes) -> bytes:
         if self._member_separator != b",":
-            value = value.partition(self._member_separator + self._key)[0]
-        return b",".join(member for member in value.split(b",") if not self._mentions_key(member)).strip()
+            value = value.partition(self._member_separator + self._member_prefix)[0]
+        return b",".join(member for member in value.split(b",") if not self._mentions_prefix(member)).strip()
 
-    def _mentions_key(self, text: bytes) -> bool:
+    def _mentions_prefix(self, text: bytes) -> bool:
         for _ in range(_MAX_PERCENT_DECODINGS):
-            if self._search_key(text):
+            if self._search_prefix(text):
                 return True
             if b"%" not in text:
                 break

@@ -314,13 +314,15 @@ class SearchEntry(TrafficFault):
         if head.upgrade or not head.well_formed or _is_health_check(head):
             return
         endpoint = endpoint_of(head.method, path_of(head))
-        # After the tokens have expired, pass "", which matches no endpoint. The request still earns shared credit, but
-        # cannot be selected.
-        token = self._selector.select(endpoint if now < self._expires_at else "")
+        # Without usable tokens, pass "", which matches no endpoint. The request still earns shared credit, but cannot
+        # be selected.
+        token = self._selector.select(endpoint if now < self._expires_at and self._codec.has_key else "")
         if token is None:
             request.observer = _NonParticipantWatcher(self, endpoint)
             return
-        request.head = self._codec.add_token(head, self._codec.encode_token(token))
+        # The nodes' estimates of the leader's clock differ by less than the lifetime of an assignment.
+        expires_at = now + self._request_timeout + limits.TRIAL_LIFETIME
+        request.head = self._codec.add_token(head, self._codec.encode_token(token, expires_at))
         request.observer = self.in_flight[token.number] = _ParticipantWatcher(
             self, token.number, now, excluded_from_stats=bool(token.faults)
         )

@@ -100,10 +100,10 @@ class TrialInjector(TrafficFault):
         self._trial_numbers.clear()
         return observation
 
-    def faults_for(self, request: Exchange | Http2Stream) -> RequestFaults | None:
+    def faults_for(self, request: Exchange | Http2Stream, now: float) -> RequestFaults | None:
         """Record an incoming request, and return the faults that its token names for this proxy, if any."""
         self._requests += 1
-        token = self._codec.read(request.head)
+        token = self._codec.read(request.head, now)
         if self._strip_tokens:
             request.head = self._codec.remove_tokens(request.head)
         if token is None:
@@ -160,7 +160,7 @@ class _TrialInjectorToxic(Toxic):
         return self._toxics[fault]
 
     def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
-        faults = self._injector.faults_for(exchange)
+        faults = self._injector.faults_for(exchange, now)
         if faults is None or (toxic := self._toxic_for(faults.http, now)) is None:
             return None
         exchange.trial_toxic = toxic
@@ -176,7 +176,7 @@ class _TrialInjectorToxic(Toxic):
             self._injector.other_protocols += 1
             return None
         self._injector.grpc_calls += 1
-        faults = self._injector.faults_for(stream)
+        faults = self._injector.faults_for(stream, stream.started_at)
         toxic = None if faults is None or faults.grpc is None else self._toxic_for(faults.grpc, stream.started_at)
         return None if toxic is None else toxic.on_stream(stream, can_intercept=True)
 

@@ -52,6 +52,7 @@ class Explore(TrafficFault):
     def __init__(self, parameters: ExploreParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._exploration = parameters.decode_exploration()
+        self._codec = TrialHeaderCodec(self._exploration.header, seed)
         self._entry: SearchEntry | None = None
         self._injector: TrialInjector | None = None
         # The counters of this proxy's candidates, by index.
@@ -65,9 +66,8 @@ class Explore(TrafficFault):
         exploration = self._exploration
         # If several proxies front the servers of one clustered service, the exploration uses that cluster's name.
         proxy_name = proxy.name if proxy.cluster is None else proxy.cluster.name
-        codec = TrialHeaderCodec(exploration.header, self.seed)
         if proxy_name == exploration.entry:
-            self._entry = self._with_effect(SearchEntry(exploration, codec, self.seed))
+            self._entry = self._with_effect(SearchEntry(exploration, self._codec, self.seed))
         local_candidates = {
             index: candidate for index, candidate in enumerate(exploration.candidates) if candidate.proxy == proxy_name
         }
@@ -88,7 +88,7 @@ class Explore(TrafficFault):
         is_third_party = proxy.upstream.startswith("https://") and self._entry is None
         max_trials = _MAX_TRIALS_PER_REPORT // len({candidate.proxy for candidate in exploration.candidates})
         self._injector = self._with_effect(
-            TrialInjector(proxy_name, faults, codec, strip_tokens=is_third_party, max_trials=max_trials)
+            TrialInjector(proxy_name, faults, self._codec, strip_tokens=is_third_party, max_trials=max_trials)
         )
         for request_faults in faults.values():
             for fault in filter(None, (request_faults.http, request_faults.grpc)):
@@ -118,6 +118,8 @@ class Explore(TrafficFault):
         """
         previous_fault_index = self._global_fault if now < self._expires_at else None
         if assignment is not None:
+            if assignment.key is not None:
+                self._codec.set_key(assignment.key, sent_at)
             self._set_global_fault(assignment.global_fault, previous_fault_index)
             self._expires_at = sent_at + limits.TRIAL_LIFETIME
         report = TrialReport() if self._entry is None else self._entry.exchange(assignment, now, sent_at)

@@ -18,10 +18,11 @@ from raftchaos.core.explore.messages import (
     EndpointAssignment,
     NonParticipantCounts,
     ResponseClass,
+    TokenKey,
     TrialToken,
 )
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
-from raftchaos.proxy.explore.baggage import ALTERED_TOKEN, TrialHeaderCodec
+from raftchaos.proxy.explore.baggage import ALTERED_TOKEN
 from raftchaos.proxy.explore.ingress import ParticipantSelector
 from raftchaos.proxy.protocols.http1.parser import parse_request
 from tests.support.protocols.grpc_wire import GrpcDriver, is_intact_echo
@@ -29,7 +30,9 @@ from tests.support.proxy.exploration_driver import (
     NOW,
     OK,
     SEED,
+    TOKEN_SECONDS,
     assignment,
+    codec,
     connection,
     exchange,
     explore,
@@ -69,13 +72,13 @@ def test_the_trial_token_is_added_and_all_else_is_kept(header: str, lines: list[
     driver = connection(entry)
     driver.client(get(*lines))
     assert driver.sent[UPSTREAM] == get(*(line.format(trial_token(1, 0, 3, header=header)) for line in expected))
-    assert TrialHeaderCodec(header, SEED).read(parse_request(driver.sent[UPSTREAM])) == (1, b"0-3")
+    assert codec(header).read(parse_request(driver.sent[UPSTREAM]), NOW) == (1, b"0-3")
     assert entry.effect.report() == {"touched": 1, "participants": 1}
 
 
 def test_tokens_in_other_headers_have_a_form_that_services_propagate() -> None:
     assert re.fullmatch(r"[\w-]+", trial_token(1, 0, 3, header="x-request-id"))
-    added = TrialHeaderCodec("tracestate", SEED).add_token(parse_request(get()), b"m")
+    added = codec("tracestate").add_token(parse_request(get()), b"m")
     assert re.search(rb"\ntraceparent: 00-[0-9a-f]{32}-[0-9a-f]{16}-00\r\n", bytes(added.fields))  # type: ignore[arg-type]
 
 
@@ -107,15 +110,15 @@ def test_no_token_from_outside_is_honored_behind_the_entry(spelling: tuple[str, 
     for name, value in parse_request(passed).headers:
         for text in (value.decode(), unquote(value.decode())):
             if name.lower().replace(b"_", b"-") == header.encode():
-                assert TrialHeaderCodec(header, SEED).read(parse_request(get(f"{header}: {text}"))) is None
+                assert codec(header).read(parse_request(get(f"{header}: {text}")), NOW) is None
 
 
 def test_a_reencoded_token_is_intact_and_any_other_change_is_detected() -> None:
     token = trial_token(77, 1, 12)
-    reader = TrialHeaderCodec("baggage", SEED)
+    reader = codec()
 
     def read(value: str) -> tuple[int, bytes] | None:
-        return reader.read(parse_request(get(f"baggage: {value}")))
+        return reader.read(parse_request(get(f"baggage: {value}")), NOW)
 
     encoded = token.replace(".", "%2E").replace("-", "%2d")
     for intact in (f"{token},a=b", f"a=%20 , {token.replace('=', ' = ')} ;p", encoded, quote(f"a=b,{token}")):
@@ -124,7 +127,27 @@ def test_a_reencoded_token_is_intact_and_any_other_change_is_detected() -> None:
         assert read(changed) is ALTERED_TOKEN
     assert read(trial_token(2**63, 1)) is ALTERED_TOKEN  # A report could not hold this number.
     assert read(trial_token(77, 1, seed=8)) is None
-    assert reader.read(parse_request(get(f"Referer: /?a,{token}", target=f"/?a,{token}"))) is None
+    assert reader.read(parse_request(get(f"Referer: /?a,{token}", target=f"/?a,{token}")), NOW) is None
+
+
+def test_only_an_unexpired_token_with_the_leaders_signature_gets_a_fault() -> None:
+    def gets_fault(token: str, seconds_later: float = 0) -> bool:
+        driver = connection(stock)
+        driver.now += seconds_later
+        driver.client(get(f"baggage: {token}"))
+        return not driver.sent[UPSTREAM]
+
+    stock = explore("stock")
+    token = trial_token(1, 0)
+    next_key = TokenKey(b"n" * 32, age=0.0)
+    assert gets_fault(token, TOKEN_SECONDS - 1)
+    assert not gets_fault(token, TOKEN_SECONDS)
+    assert not gets_fault(token.replace(f".{TOKEN_SECONDS}.", ".99."))
+    assert not gets_fault(trial_token(1, 0, key=next_key))
+
+    exchange(stock, Assignment(key=next_key), NOW)
+    assert gets_fault(trial_token(1, 0, key=next_key))
+    assert gets_fault(token), "a request that began under the previous leader may still be in flight"
 
 
 @pytest.mark.parametrize("seed", range(8))
