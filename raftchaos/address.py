@@ -127,6 +127,10 @@ def format_address(host: str, port: int) -> str:
 
 def is_host(text: str) -> bool:
     """Return whether the text is a host name or an IP address without brackets."""
+    # `ipaddress` accepts any text as the zone of an IPv6 address, including the delimiters of protocols.
+    _, has_zone, zone = text.partition("%")
+    if has_zone and _HOST_PATTERN.fullmatch(zone) is None:
+        return False
     return _HOST_PATTERN.fullmatch(text) is not None or _parse_ip(text) is not None
 
 

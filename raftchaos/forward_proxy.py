@@ -51,6 +51,8 @@ class ForwardProxy:
         Raises:
             OSError: The proxy has refused the tunnel, or the connection has failed.
         """
+        if not is_host(host):
+            raise ConnectionRefusedError(f"found {host[:80]!r} as the target of a tunnel, expected a host name")
         loop = asyncio.get_running_loop()
         target = format_address(host, port)
         lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]

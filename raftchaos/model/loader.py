@@ -57,6 +57,7 @@ __all__ = [
 ]
 
 
+_DOCUMENT_FIELDS: Final = ("apiVersion", "kind", "metadata", "spec")
 _NO_OVERRIDES: Final = VariableOverrides()
 _REDACTED_VIOLATION: Final = InvalidValue("a different value (pass it with --set to see the details)")
 """The replacement for a violation whose details could reveal the value of an environment variable."""
@@ -157,7 +158,7 @@ def _read_file(source: str, text: str | bytes, problems: Problems) -> list[RawDo
         return []
     check_size(len(decoded.encode(errors="replace")), source)
     problem_count = len(problems.recorded)
-    raw_documents = read_yaml(decoded, source, problems)
+    raw_documents = read_yaml(decoded, source, problems, _DOCUMENT_FIELDS)
     if not raw_documents and len(problems.recorded) == problem_count:
         origin = Origin(source, {(): 1})
         problems.add(origin, (), "an empty file", MissingField("a document with apiVersion, kind, metadata and spec"))

@@ -8,7 +8,7 @@ aliases or interprets tags, it limits nesting, and it detects duplicate keys. Un
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any, Final
 
 import yaml
@@ -57,15 +57,23 @@ class RawDocument(Struct, frozen=True):
     origin: Origin
 
 
-def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
-    """Return the non-empty YAML documents in `text` that can be parsed. Errors are added to `problems`."""
+def read_yaml(
+    text: str, file: str, problems: Problems, known_fields: Collection[str] | None = None
+) -> list[RawDocument]:
+    """Return the non-empty YAML documents in `text` that can be parsed. Errors are added to `problems`.
+
+    Args:
+        known_fields: The top-level fields of the expected kind of file. If the text has none of them, errors quote
+            nothing from it, because a link may have led to an unrelated file that holds a secret.
+    """
     unprintable_match = yaml.reader.Reader.NON_PRINTABLE.search(text)
     if unprintable_match is not None:
         line = text.count("\n", 0, unprintable_match.start()) + 1
         actual = f"the control character U+{ord(unprintable_match.group()):04X}"
         problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax("text in YAML"))
         return []
-    builder = _DocumentBuilder(file, problems)
+    builder = _DocumentBuilder(file, Problems())
+    syntax_problems = Problems()
     try:
         for event in (events := iter(yaml.parse(text, Loader=_LOADER))):
             if isinstance(event, yaml.DocumentStartEvent):
@@ -78,16 +86,23 @@ def read_yaml(text: str, file: str, problems: Problems) -> list[RawDocument]:
         if "cannot start any token" in actual and text.split("\n")[line - 1].lstrip(" ").startswith("\t"):
             actual = "a tab"
             expected = "spaces: YAML does not allow tabs at the beginning of a line"
-        problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
+        syntax_problems.add(Origin(file, {(): line}), (), actual, InvalidSyntax(expected))
         # Drop the documents that are not mappings. A scalar or list that was parsed before the syntax error is probably
         # just the beginning of the broken document.
         builder.documents = [document for document in builder.documents if isinstance(document.data, dict)]
     except yaml.YAMLError as error:
-        problems.add(
+        syntax_problems.add(
             Origin(file, {(): 1}), (), f"invalid YAML ({str(error).splitlines()[0]})", InvalidSyntax("a YAML document")
         )
     except _NestingTooDeepError:
         pass
+    content_problems = builder.problems.recorded
+    if content_problems and known_fields is not None and builder.top_level_fields.isdisjoint(known_fields):
+        violation = InvalidSyntax(f"a YAML document with fields such as {next(iter(known_fields))}")
+        problems.add(Origin(file, {(): 1}), (), "another kind of file", violation)
+        return []
+    for problem in (*content_problems, *syntax_problems.recorded):
+        problems.record(problem)
     return [document for document in builder.documents if document.data is not None]
 
 
@@ -97,6 +112,7 @@ class _DocumentBuilder(Struct):
     file: str
     problems: Problems
     documents: list[RawDocument] = field(default_factory=list)
+    top_level_fields: set[str] = field(default_factory=set)
     _lines: dict[Path, int] = field(default_factory=dict)
     _unreadable_paths: set[Path] = field(default_factory=set)
     _origin: Origin = field(default_factory=lambda: Origin(""))
@@ -159,6 +175,8 @@ class _DocumentBuilder(Struct):
                 # Read and discard the value. A unique path keeps it from overwriting the line numbers of other values.
                 self._read_value(next(events), events, (*path, f"{key} (line {line})"))
                 continue
+            if not path:
+                self.top_level_fields.add(key)
             self._lines[(*path, key)] = line
             mapping[key] = self._read_value(next(events), events, (*path, key))
         return mapping

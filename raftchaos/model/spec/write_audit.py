@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal
-from urllib.parse import urlsplit
+from typing import Annotated, Any, Final, Literal, NamedTuple
+from urllib.parse import unquote, urlsplit
 
 from msgspec import Meta
 
@@ -42,26 +42,52 @@ _PATH_PATTERNS: Final = {
     "kafka": r"/[A-Za-z0-9._-]{1,249}",
 }
 """The URL schemes of the data stores that a load can write to directly, each with the pattern of its path."""
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f]")
 _ALLOWED_QUERIES: Final = {
     "postgresql": ("sslmode=disable", "sslmode=require", "sslmode=verify-full"),
     "kafka": ("acks=1", "acks=all"),
 }
 
 
-def protocol_of(url: str) -> str:
-    """Return a URL's protocol: "http", "redis", "postgresql" or "kafka". Return "" if a load cannot use the URL."""
-    if is_url(url):
-        return "http"
+class StoreUrl(NamedTuple):
+    """The validated parts of a data store's URL, percent-decoded. No part contains a control character."""
+
+    protocol: str
+    """The store's protocol: "redis", "postgresql" or "kafka"."""
+    scheme: str
+    host: str
+    port: int | None
+    user: str
+    password: str
+    name: str
+    """The path without its slash, which names a database, a topic or a sentinel's primary."""
+    query: str
+
+
+def parse_store_url(url: str) -> StoreUrl | None:
+    """Return the parts of the URL of a Redis, PostgreSQL or Kafka server, or None if it is not a valid one."""
     scheme, _, rest = url.partition("://")
     if scheme not in _PATH_PATTERNS or not is_url(f"http://{rest}"):
-        return ""
+        return None
     parts = urlsplit(url)
     protocol = "postgresql" if scheme == "postgres" else scheme
     if scheme.startswith("redis"):
         protocol = "redis"
     if parts.query and parts.query not in _ALLOWED_QUERIES.get(protocol, ()):
-        return ""
-    return protocol if re.fullmatch(_PATH_PATTERNS[scheme], parts.path) else ""
+        return None
+    host = parts.hostname or ""
+    user, password, name = map(unquote, (parts.username or "", parts.password or "", parts.path[1:]))
+    if not re.fullmatch(_PATH_PATTERNS[scheme], parts.path) or _CONTROL_CHARACTER.search(host + user + password + name):
+        return None
+    return StoreUrl(protocol, scheme, host, parts.port, user, password, name, parts.query)
+
+
+def protocol_of(url: str) -> str:
+    """Return a URL's protocol: "http", "redis", "postgresql" or "kafka". Return "" if a load cannot use the URL."""
+    if is_url(url):
+        return "http"
+    store_url = parse_store_url(url)
+    return "" if store_url is None else store_url.protocol
 
 
 LoadUrl = Annotated[

@@ -116,9 +116,9 @@ class Document(Struct, frozen=True):
 def check_structure(data: object, origin: Origin, problems: Problems, prefix: Path = ()) -> Document | None:
     """Validate the structure of a single document. Return None if its kind cannot be determined."""
     if not isinstance(data, Mapping):
-        problems.add(
-            origin, prefix, format_value(data), WrongType("a mapping with apiVersion, kind, metadata and spec")
-        )
+        # A lone value is not quoted, because it may be the content of an unrelated file that holds a secret.
+        actual = format_value(data) if isinstance(data, list | None) else "a single value"
+        problems.add(origin, prefix, actual, WrongType("a mapping with apiVersion, kind, metadata and spec"))
         return None
     if tool := unsupported_tool(data):
         violation = UnsupportedFormat(f"one for raftchaos; {migration_advice(tool)}")

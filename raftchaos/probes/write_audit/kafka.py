@@ -160,16 +160,14 @@ class KafkaStore(PooledStore):
         Args:
             partition_fields: The encoded fields that follow the partition index.
         """
-        return (1).to_bytes(4) + _encode_string(self.path) + struct.pack(">ii", 1, 0) + partition_fields
+        return (1).to_bytes(4) + _encode_string(self.url_parts.name) + struct.pack(">ii", 1, 0) + partition_fields
 
     async def open_ready_connection(self, cleanup: contextlib.ExitStack) -> StoreConnection:
         with contextlib.ExitStack() as bootstrap_cleanup:
-            bootstrap = await self.connect(
-                self.url_parts.hostname or "", self.url_parts.port or _DEFAULT_PORT, bootstrap_cleanup
-            )
+            bootstrap = await self.connect(self.url_parts.host, self.url_parts.port or _DEFAULT_PORT, bootstrap_cleanup)
             # The last byte is the flag `allow_auto_topic_creation`.
             response = await _send_request(
-                bootstrap, _METADATA_API, (1).to_bytes(4) + _encode_string(self.path) + b"\1"
+                bootstrap, _METADATA_API, (1).to_bytes(4) + _encode_string(self.url_parts.name) + b"\1"
             )
         _throttle_time = response.read_bytes(4)
         brokers = {}

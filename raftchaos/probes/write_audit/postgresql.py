@@ -83,33 +83,38 @@ class PostgreSqlStore(PooledStore):
             return await _query(connection, f"{sql} ORDER BY position")
 
     async def open_ready_connection(self, cleanup: contextlib.ExitStack) -> StoreConnection:
-        host = self.url_parts.hostname or ""
+        host = self.url_parts.host
         connection = await self.connect(host, self.url_parts.port or _DEFAULT_PORT, cleanup)
         if self.url_parts.query not in ("", "sslmode=disable"):
             connection.writer.write(_SSL_REQUEST)
             if await connection.read_exactly(1) != b"S":
                 raise StoreResponseError("the server refuses TLS")
             await connection.writer.start_tls(await self.tls_context(), server_hostname=host)
-        startup_parameters = f"user\0{self.user or 'postgres'}\0database\0{self.path}\0application_name\0raftchaos\0\0"
-        _send_message(connection, b"", _PROTOCOL_VERSION_3 + startup_parameters.encode())
+        user = self.url_parts.user or "postgres"
+        startup_parameters = _encode_strings(
+            "user", user, "database", self.url_parts.name, "application_name", "raftchaos", ""
+        )
+        _send_message(connection, b"", _PROTOCOL_VERSION_3 + startup_parameters)
         await self._log_in(connection)
         await _read_until_ready(connection)
         return connection
 
     async def _log_in(self, connection: StoreConnection) -> None:
-        password = self.password.encode()
+        password = self.url_parts.password.encode()
         auth_code, data = await _read_auth_request(connection)
         if auth_code == _AUTH_CLEARTEXT:
-            _send_message(connection, b"p", password + b"\0")
+            _send_message(connection, b"p", _encode_strings(self.url_parts.password))
         elif auth_code == _AUTH_MD5:
-            password_hash = hashlib.md5(password + self.user.encode(), usedforsecurity=False).hexdigest().encode()
+            password_hash = (
+                hashlib.md5(password + self.url_parts.user.encode(), usedforsecurity=False).hexdigest().encode()
+            )
             _send_message(
                 connection,
                 b"p",
                 b"md5%s\0" % hashlib.md5(password_hash + data, usedforsecurity=False).hexdigest().encode(),
             )
         elif auth_code == _AUTH_SASL and _SCRAM_MECHANISM.encode() in data.split(b"\0"):
-            await _authenticate_with_scram(connection, self.password)
+            await _authenticate_with_scram(connection, self.url_parts.password)
         elif auth_code != _AUTH_OK:
             raise StoreResponseError("the server requires an authentication method other than a password")
 
@@ -155,6 +160,13 @@ async def _read_scram_message(connection: StoreConnection, expected_code: int) -
     return payload.decode(errors="replace")
 
 
+def _encode_strings(*texts: str) -> bytes:
+    """Encode NUL-terminated strings. Raises ValueError if a text contains NUL, which would begin another field."""
+    if any("\0" in text for text in texts):
+        raise ValueError("a text for PostgreSQL must not contain a NUL character")
+    return b"".join(text.encode() + b"\0" for text in texts)
+
+
 def _send_message(connection: StoreConnection, message_type: bytes, body: bytes) -> None:
     connection.writer.write(message_type + (4 + len(body)).to_bytes(4) + body)
 
@@ -178,7 +190,7 @@ async def _read_auth_request(connection: StoreConnection) -> tuple[int, bytes]:
 
 
 async def _query(connection: StoreConnection, sql: str) -> list[int]:
-    _send_message(connection, b"Q", sql.encode() + b"\0")
+    _send_message(connection, b"Q", _encode_strings(sql))
     return await _read_until_ready(connection)
 
 

@@ -60,12 +60,12 @@ class RedisStore(PooledStore):
             if not str(error).startswith("MOVED "):
                 raise
             host, _, port = str(error).split()[-1].rpartition(":")
-            self._redirect_address = host or self.url_parts.hostname or "", int(port)
+            self._redirect_address = host or self.url_parts.host, int(port)
         async with self.pooled_connection() as connection:
             return await _send_commands(connection, command, *more_commands)
 
     async def open_ready_connection(self, cleanup: contextlib.ExitStack) -> StoreConnection:
-        host = self.url_parts.hostname or ""
+        host = self.url_parts.host
         port = self.url_parts.port or _DEFAULT_PORT
         if self.url_parts.scheme == "redis+sentinel":
             host, port = await self._find_primary(host, self.url_parts.port or _DEFAULT_SENTINEL_PORT)
@@ -78,33 +78,35 @@ class RedisStore(PooledStore):
         self._redirect_address = self._redirect_address or redirect_address
         if self.url_parts.scheme == "rediss":
             await connection.writer.start_tls(await self.tls_context(), server_hostname=host)
-        if self.password:
+        if self.url_parts.password:
             await self._log_in(connection)
-        is_default_database = not self.path.strip("0")  # The path is empty or names database 0.
+        is_default_database = not self.url_parts.name.strip("0")  # The path is empty or names database 0.
         if self.url_parts.scheme != "redis+sentinel" and not is_default_database:
-            await _send_commands(connection, ("SELECT", self.path))
+            await _send_commands(connection, ("SELECT", self.url_parts.name))
         return connection
 
     async def _log_in(self, connection: StoreConnection) -> None:
-        credentials = (self.user, self.password) if self.user else (self.password,)
+        credentials = (
+            (self.url_parts.user, self.url_parts.password) if self.url_parts.user else (self.url_parts.password,)
+        )
         await _send_commands(connection, ("AUTH", *credentials))
 
     async def _find_primary(self, host: str, port: int) -> tuple[str, int]:
         with contextlib.ExitStack() as cleanup:
             sentinel = await self.connect(host, port, cleanup)
-            command = "SENTINEL", "get-master-addr-by-name", self.path
+            command = "SENTINEL", "get-master-addr-by-name", self.url_parts.name
             try:
                 reply = await _send_commands(sentinel, command)
             # Send AUTH only after a NOAUTH error, because a sentinel without a password rejects AUTH.
             except StoreResponseError as error:
-                if not (self.password and str(error).startswith("NOAUTH")):
+                if not (self.url_parts.password and str(error).startswith("NOAUTH")):
                     raise
                 await self._log_in(sentinel)
                 reply = await _send_commands(sentinel, command)
             match reply:
                 case [bytes(primary_host), bytes(primary_port)]:
                     return primary_host.decode(), int(primary_port)
-        raise StoreResponseError(f"the sentinel knows no primary named {self.path}")
+        raise StoreResponseError(f"the sentinel knows no primary named {self.url_parts.name}")
 
 
 async def _send_commands(connection: StoreConnection, *commands: tuple[Any, ...]) -> Any:

@@ -12,9 +12,9 @@ import ssl
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple
-from urllib.parse import unquote, urlsplit
 
 from raftchaos.model.load_parameters import LoadParameters
+from raftchaos.model.spec.write_audit import parse_store_url
 from raftchaos.model.state.probe_failures import MAX_TEXT_BYTES, StoreFailure
 from raftchaos.probes.base import ProbeAccess
 from raftchaos.probes.service_client import ServiceClient
@@ -126,10 +126,10 @@ class PooledStore(Store):
 
     def __init__(self, url: str, load: LoadParameters, audit_id: str, access: ProbeAccess) -> None:
         super().__init__(url, load, audit_id, access)
-        self.url_parts = urlsplit(url)
-        self.user = unquote(self.url_parts.username or "")
-        self.password = unquote(self.url_parts.password or "")
-        self.path = unquote(self.url_parts.path[1:])
+        url_parts = parse_store_url(url)
+        if url_parts is None:
+            raise ValueError("expected the URL of a Redis, PostgreSQL or Kafka server")
+        self.url_parts = url_parts
         self._idle_connections: list[StoreConnection] = []
         self._pool_slots = asyncio.Semaphore(MAX_CONNECTIONS)
 

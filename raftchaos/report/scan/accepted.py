@@ -31,7 +31,7 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
         UsageError: The text does not have the expected structure.
     """
     problems = Problems()
-    documents = read_yaml(text, file, problems)
+    documents = read_yaml(text, file, problems, known_fields=["accepted"])
     problems.raise_if_any()
     try:
         contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]

@@ -52,7 +52,7 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
     ("binary in the middle", b"kind: x\n\xff\xfe", "(document)", 2, "invalid-syntax", "the byte 0xff", None),
     ("control character", "kind: x\nname: \x07", "(document)", 2, "invalid-syntax", "U+0007", None),
     ("UTF-16", "kind: x".encode("utf-16"), "(document)", 1, "invalid-syntax", "0xff", None),
-    ("a text", "hello world", "(document)", 1, "wrong-type", 'the text "hello world"', None),
+    ("a text", "hello world", "(document)", 1, "wrong-type", "a single value", None),
     ("a list", "- a\n- b", "(document)", 1, "wrong-type", "a list of 2", None),
     (
         "a number that is none",
@@ -856,8 +856,8 @@ CASES: list[tuple[str, str | bytes, str, int, str, str, str | None]] = [
         "more than 32 levels",
         None,
     ),
-    ("very deep nesting", "[" * 100_000, "[0][0][0][0]", 1, "too-large", "more than 32 levels", None),
-    ("very deep blocks", "- " * 100_000, "[0][0][0][0]", 1, "too-large", "more than 32 levels", None),
+    ("very deep nesting", "spec: " + "[" * 100_000, "spec[0][0][0]", 1, "too-large", "more than 32 levels", None),
+    ("very deep blocks", "spec:\n" + "- " * 100_000, "spec[0][0][0]", 2, "too-large", "more than 32 levels", None),
     ("too large", "#" * (limits.MAX_DOCUMENT_BYTES + 1), "(document)", 1, "too-large", "262,145 bytes", None),
     (
         "unknown fault",

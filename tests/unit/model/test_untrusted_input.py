@@ -1,0 +1,47 @@
+"""Tests that errors reveal no content of unrelated files, and that addresses cannot carry a protocol's delimiters."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.address import is_host
+from raftchaos.errors import InvalidDocument
+from raftchaos.model.loader import load_documents
+from raftchaos.model.spec.write_audit import StoreUrl, parse_store_url
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "https://bot:canary@git.example",
+        "TOKEN=canary\nOTHER=1",
+        "4711",
+        "password: *canary",
+        "password: !canary x",
+        "canary: 1\ncanary: 2",
+        "4711: x",
+        "- canary",
+        "kind: Application\n---\ncanary",
+    ],
+)
+def test_an_error_quotes_nothing_from_a_file_that_is_no_document(content: str) -> None:
+    with pytest.raises(InvalidDocument) as raised:
+        load_documents(content, "linked.yaml")
+    report = f"{raised.value} {raised.value.details}"
+    assert "canary" not in report
+    assert "4711" not in report
+
+
+def test_a_store_url_is_decoded_once() -> None:
+    expected = StoreUrl("postgresql", "postgres", "db", 5, "a@b", "%00", "my shop", "sslmode=require")
+    assert parse_store_url("postgres://a%40b:%2500@db:5/my%20shop?sslmode=require") == expected
+
+
+@pytest.mark.parametrize("url", ["postgresql://a%00b@db/shop", "postgresql://db/a%00b", "redis://:a%0D%0Ab@db"])
+def test_a_store_url_with_a_control_character_is_invalid(url: str) -> None:
+    assert parse_store_url(url) is None
+
+
+def test_the_zone_of_an_address_is_only_a_name() -> None:
+    assert is_host("fe80::1%eth0")
+    assert not is_host("fe80::1%a\r\nb")
