@@ -18,7 +18,7 @@ import click
 from raftchaos.cli.local_peer import project_secret_dir
 from raftchaos.cli.scan_run import DEFAULT_APPLICATION, print_scan_notes, run_scan
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
-from raftchaos.config import peer_settings, read_config
+from raftchaos.config import load_settings
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.scan.results import ScanResult
 from raftchaos.model.spec.application import ApplicationSpec
@@ -114,7 +114,7 @@ def _commands(file: Path, options: ScanOptions) -> _Commands:
         peer_option = ["--peer", options.peers]
     exec_options = list(peer_option)
     if not peer_option and file != DEFAULT_APPLICATION:  # `exec` finds only the peer of the default folder by itself.
-        exec_options = ["--peer", peer_settings({}, read_config(file.with_name("peer.yaml"))).listen]
+        exec_options = ["--peer", load_settings(file.with_name("peer.yaml")).listen]
     scan_options = list(peer_option)
     for host in options.hosts:
         exec_options += ["--allow-host", host]

@@ -7,7 +7,7 @@ for them to end: each one holds a shared lock (`_open_usage_lock`), and stopping
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
-of a cluster.
+of a cluster. Its data directory belongs to its project (see `raftchaos.config.peer_settings`).
 """
 
 from __future__ import annotations
@@ -85,10 +85,9 @@ def provisional_peer(
 
 def project_secret_dir(files: Sequence[Path]) -> Path:
     """Return the directory in which the local peer of the project with these files has its secrets."""
-    from raftchaos.config import peer_settings, read_config
+    from raftchaos.config import load_settings
 
-    config = _find_config(files)
-    return peer_settings({}, read_config(config) if config is not None else {}).secret_dir
+    return load_settings(_find_config(files)).secret_dir
 
 
 def _find_or_start_peer(
@@ -103,7 +102,7 @@ def _find_or_start_peer(
 
     config = _find_config(files)
     config_values = read_config(config) if config is not None else {}
-    settings = peer_settings({}, config_values)
+    settings = peer_settings({}, config_values, config)
     config_option = "" if config is None else f" --config {shlex.quote(str(config))}"
     start_command = f"`raftchaos peer{config_option}`"
     with _startup_lock():
@@ -139,9 +138,8 @@ def _find_or_start_peer(
 def _check_proxies(settings: PeerSettings, config: Path) -> None:
     """Raise `Conflict` if the running peer lacks a proxy that the configuration file defines.
 
-    Two projects may configure the same peer name, and then share a data directory. Comparing the proxies keeps the
-    faults of one project from reaching the services of the other. Additional proxies are accepted, because they may
-    have been added after the peer started.
+    The file may have changed since the peer started, and a fault must not reach a service that it no longer names.
+    Additional proxies are accepted, because they may have been added after the peer started.
     """
     from raftchaos.cli.connection import call_peer
     from raftchaos.identity.unix_socket import find_peer_pid

@@ -13,6 +13,7 @@ A flag overrides the file, and the file overrides the default.
 
 from __future__ import annotations
 
+import hashlib
 import ipaddress
 import os
 import re
@@ -46,6 +47,8 @@ _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "
 _DEFAULT_CERTIFICATE_SECONDS: Final = 7 * 24 * 3600.0
 # The lifetime is capped because clients accept a removed peer's certificate until it expires.
 _MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
+# This is long enough that nobody can choose a path that has the digest of another project.
+_PROJECT_DIGEST_DIGITS: Final = 16
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
@@ -119,10 +122,21 @@ _TYPE_NAMES_BY_KEY: Final = {setting.name.replace("_", "-"): str(setting.type) f
 SETTING_KEYS: Final = tuple(_TYPE_NAMES_BY_KEY)
 
 
-def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = None) -> PeerSettings:
+def load_settings(config_file: Path | None, flags: Mapping[str, Any] | None = None) -> PeerSettings:
+    """Return the settings of the peer that has this config file, if any. Raises as `read_config` does."""
+    return peer_settings(flags or {}, None if config_file is None else read_config(config_file), config_file)
+
+
+def peer_settings(
+    flags: Mapping[str, Any], config: Mapping[str, Any] | None = None, config_file: Path | None = None
+) -> PeerSettings:
     """Merge a peer's flags and config file into validated settings.
 
     Both mappings are keyed by flag name. Values that are None or empty count as not given.
+
+    A peer that has a `config_file` and listens only on loopback belongs to a project, and `raftchaos run` may start it
+    unasked. Its default data directory depends on the file's path, so that it shares no proxies, tasks or secrets with
+    another project or with the user's own peer. Any other peer keeps its directory when its file is moved.
 
     Raises:
         UsageError: A value is invalid.
@@ -135,7 +149,8 @@ def peer_settings(flags: Mapping[str, Any], config: Mapping[str, Any] | None = N
     check_name(name, "--name")
     # Compute the default directory only when needed, because doing so fails for a user without a home directory.
     if "data-dir" not in values:
-        values["data-dir"] = default_data_dir(name)
+        api_host, _ = parse_address(values.get("listen", DEFAULT_API), what="--listen")
+        values["data-dir"] = default_data_dir(name, config_file if is_loopback(api_host) else None)
     converters: dict[str, Callable[[Any], object]] = {
         **{key: absolute_path for key, type_name in _TYPE_NAMES_BY_KEY.items() if type_name.startswith("Path")},
         "label": _parse_labels,
@@ -229,14 +244,20 @@ def sanitize_name(text: str) -> str:
     return re.sub(r"[^a-z0-9]+", "-", text.lower()).strip("-")[: limits.MAX_NAME_LENGTH].strip("-")
 
 
-def default_data_dir(name: str) -> Path:
+def default_data_dir(name: str, project_config: Path | None = None) -> Path:
     """Return the default data directory of a peer, which lies in the user's XDG state directory.
+
+    The folder is `NAME`, or `NAME@DIGEST` for the peer of a project, with a digest of the path of `project_config`.
 
     Raises:
         HostEnvironmentError: The user has no home directory.
     """
     state_home = os.environ.get("XDG_STATE_HOME") or "~/.local/state"
-    return absolute_path(state_home) / "raftchaos" / name
+    folder_name = name
+    if project_config is not None:
+        digest = hashlib.sha256(os.fsencode(os.path.realpath(project_config))).hexdigest()
+        folder_name += f"@{digest[:_PROJECT_DIGEST_DIGITS]}"
+    return absolute_path(state_home) / "raftchaos" / folder_name
 
 
 def find_local_data_dir() -> Path:
@@ -274,7 +295,7 @@ def read_config(path: Path) -> dict[str, Any]:
     from raftchaos.model.schema.yaml_loader import read_yaml
 
     problems = Problems()
-    documents = read_yaml(read_text(path), str(path), problems)
+    documents = read_yaml(read_text(path), str(path), problems, SETTING_KEYS)
     _raise_config_problems(problems)
     if not documents:
         return {}

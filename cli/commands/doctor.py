@@ -53,7 +53,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
 
     config_values = read_config(config) if config is not None else {}
     try:
-        settings = peer_settings({}, config_values)
+        settings = peer_settings({}, config_values, config)
         disk_check = check_disk(settings.data_dir)
         data_dir_exists = os.path.isdir(settings.data_dir)
     except HostEnvironmentError as error:  # The user has no home directory, as in many containers.

@@ -25,7 +25,7 @@ from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
-from raftchaos.config import peer_settings, read_config, sanitize_name
+from raftchaos.config import load_settings, peer_settings, sanitize_name
 from raftchaos.errors import Conflict, UsageError
 from raftchaos.files import absolute_path, is_locked, read_text
 from raftchaos.hints import RunCommand
@@ -254,7 +254,7 @@ def _write_scan_project(
     notes = []
     if draft is not None:
         print_trials(draft)
-        secret_dir = peer_settings({}, read_config(config_file)).secret_dir
+        secret_dir = load_settings(config_file).secret_dir
         advice = login_advice(draft, options) if criteria.status is None else ""
         notes = [*draft_notes(draft), *_store_secrets(draft, service, secret_dir), advice]
     _print_notes(notes)
@@ -293,7 +293,7 @@ def _write_proxy_project(
         project_texts[subject.application_file] = subject.application_text
     _write_files(project_texts | experiment_texts)
 
-    secret_dir = peer_settings({}, read_config(config_file)).secret_dir  # This also checks the written settings.
+    secret_dir = load_settings(config_file).secret_dir  # This also checks the written settings.
     notes = []
     advice = ""
     if subject.draft is not None:
@@ -529,7 +529,7 @@ def _show_next_steps(
     """
     config = project_files[0]
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
-    settings = peer_settings({}, peer.settings)
+    settings = peer_settings({}, peer.settings, config)
     reason_for_manual_start = manual_start_reason(settings, peer.settings)
     if reason_for_manual_start:
         first_step = "Start the proxies, in a terminal of its own"

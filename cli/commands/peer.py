@@ -18,8 +18,7 @@ from raftchaos.config import (
     DEFAULT_RAFT_LISTEN,
     LOG_FORMATS,
     LOG_LEVELS,
-    peer_settings,
-    read_config,
+    load_settings,
 )
 
 
@@ -39,7 +38,8 @@ from raftchaos.config import (
     "--data-dir",
     metavar="DIR",
     type=click.Path(),
-    help="Data directory; default: a folder with the peer's name under ~/.local/state/raftchaos.",
+    help="Data directory; default: a folder under ~/.local/state/raftchaos that is named after the peer and, for a "
+    "peer on loopback, after the path of --config.",
 )
 @click.option(
     "--plugins",
@@ -123,7 +123,7 @@ def command(config: Path | None, for_run: bool, provisional: bool, **flags: obje
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
-    settings = peer_settings(flag_values, read_config(config) if config is not None else None)
+    settings = load_settings(config, flag_values)
 
     from raftchaos.peer import run_peer
 

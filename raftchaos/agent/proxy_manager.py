@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
@@ -26,6 +27,8 @@ from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 from typing import Final
+
+from msgspec import structs
 
 from raftchaos import limits
 from raftchaos.address import HTTPS_PREFIX, parse_address, parse_service
@@ -76,7 +79,7 @@ class ProxyManager:
             control: The client of the proxy process.
             in_use: Returns whether a running experiment uses a target such as `proxy:payments`.
             on_change: Called when a proxy is added or removed.
-            forbidden_ports: The peer's own ports, to which temporary proxies and those of a cluster must not forward.
+            forbidden_ports: The peer's own ports, to which no proxy may forward.
             clock: The clock for the leases of temporary proxies. The default is the system's.
 
         Raises:
@@ -90,6 +93,8 @@ class ProxyManager:
         self._on_change = on_change
         self._configs: dict[str, ProxyConfig] = self._read()
         self._unavailable_configs: dict[str, ProxyConfig] = {}  # Proxies whose ports another program has taken.
+        # The proxies of the config file are never stored. Each maps to the stored proxy that it hides, if any.
+        self._from_config_file: dict[str, ProxyConfig | None] = {}
         self._sockets: dict[str, HasFileno] = {}
         self._lock = asyncio.Lock()
         resources = PeerResources(
@@ -143,9 +148,9 @@ class ProxyManager:
         return config is not None and listen in (config.requested_listen, config.listen) and upstream == config.upstream
 
     async def open(self, configured: Iterable[tuple[str, ...]] = ()) -> None:
-        """Start the stored proxies and those in `configured`. A configured proxy replaces a stored one of the same
-        name.
+        """Start the stored proxies and those in `configured`.
 
+        A configured proxy is not stored. It hides a stored proxy of the same name until the peer stops.
         If a stored proxy is not in `configured` and another program has taken its port, that proxy is skipped.
 
         Args:
@@ -156,7 +161,6 @@ class ProxyManager:
             HostEnvironmentError: If a configured proxy cannot listen on its address.
             UsageError: If an entry is invalid.
         """
-        configured_names = set()
         async with self._lock:
             inherited_sockets = await self._control.take_sockets()
             try:
@@ -166,8 +170,7 @@ class ProxyManager:
                     cluster_ports = "".join(options[tls_field_count:])
                     config = ProxyConfig(name, listen, listen, upstream, *tls_files, cluster=cluster_ports)
                     await asyncio.to_thread(validate_proxy, config)
-                    configured_names.add(name)
-                    await self._configure(config, inherited_sockets)
+                    self._configure(config)
                 if len(self.names()) > limits.MAX_PROXIES:
                     raise UsageError(f"found {len(self.names())} proxies, but at most {limits.MAX_PROXIES} are allowed")
                 if duplicates := [name for name, count in Counter(self.names()).items() if count > 1]:
@@ -176,7 +179,7 @@ class ProxyManager:
                     try:
                         await self._start(self._configs[name], inherited_sockets)
                     except HostEnvironmentError as error:
-                        if name in configured_names:
+                        if name in self._from_config_file:
                             raise
                         self._unavailable_configs[name] = self._configs.pop(name)
                         log.warning("%s; %s", self.problems()[-1], error)
@@ -187,19 +190,9 @@ class ProxyManager:
                         await self._control.remove_proxy(name)
             await self._write()
 
-    async def _configure(self, new_config: ProxyConfig, inherited_names: Collection[str]) -> None:
-        """Replace a stored proxy with the configured one if they differ."""
-        stored_config = self._configs.get(new_config.name)
-        if stored_config is not None and replace(stored_config, listen=new_config.listen) == new_config:
-            return
-        if (
-            stored_config is not None
-            and stored_config.name in inherited_names
-            and (stored_config.cluster or new_config.cluster)
-        ):
-            await self._stop(stored_config)
-        if stored_config is None or stored_config.upstream != new_config.upstream:
-            await self._forget_servers(new_config)
+    def _configure(self, new_config: ProxyConfig) -> None:
+        """Put a proxy of the config file in the place of the stored proxy with its name, if there is one."""
+        self._from_config_file.setdefault(new_config.name, self._configs.get(new_config.name))
         self._configs[new_config.name] = new_config
 
     async def addresses_differ(self, name: str, listen: str, upstream: str) -> bool:
@@ -354,9 +347,10 @@ class ProxyManager:
                     ),
                 )
             await self._stop_or_restore(config)
-            self._drop(name)
-            await self._write()
             await self._forget_servers(config)
+            self._drop(name)
+            self._from_config_file.pop(name, None)
+            await self._write()
         self._on_change()
 
     async def records(self) -> tuple[ProxyRecord, ...]:
@@ -426,6 +420,7 @@ class ProxyManager:
             config.name: (config.listen, config.requested_listen),
             **{name: (address, address) for name, address in config.server_proxies.items()},
         }
+        running_specs = await self._control.proxies() if config.name in inherited_sockets else {}
         sockets: dict[str, HasFileno] = {}
         # Open all of a cluster's ports or none, so that no client is directed to a port that another program owns.
         with contextlib.ExitStack() as stack:
@@ -446,14 +441,24 @@ class ProxyManager:
             tls_files = tls_files._replace(certificate=str(pem_file), key=str(pem_file))
         self._configs[config.name] = config
         servers_file = str(self._servers_file(config.name).absolute())
-        cluster_spec = (
-            ClusterSpec(config.name, config.listen, config.cluster, servers_file, self._forbidden_ports)
-            if config.cluster
-            else None
+        cluster_spec = ClusterSpec(config.name, config.listen, config.cluster, servers_file) if config.cluster else None
+        first_spec = ProxySpec(
+            config.name,
+            config.listen,
+            config.upstream,
+            *tls_files,
+            cluster=cluster_spec,
+            forbidden_ports=self._forbidden_ports,
         )
-        for number, (name, listen) in enumerate({config.name: config.listen, **config.server_proxies}.items()):
-            spec = ProxySpec(name, listen, config.upstream, *tls_files, cluster=cluster_spec, server_number=number)
-            await self._control.add_proxy(spec, sockets[name])
+        server_specs = [
+            structs.replace(first_spec, name=name, listen=listen, server_number=number)
+            for number, (name, listen) in enumerate(config.server_proxies.items(), 1)
+        ]
+        # The proxy process may have outlived the previous main process, and the config file may have changed since.
+        if running_specs.get(config.name, first_spec) != first_spec:
+            await self._stop(config)
+        for spec in (first_spec, *server_specs):
+            await self._control.add_proxy(spec, sockets[spec.name])
 
     async def _stop(self, config: ProxyConfig) -> None:
         for name in (config.name, *config.server_proxies):
@@ -482,6 +487,9 @@ class ProxyManager:
     # ---- Files
 
     def _servers_file(self, name: str) -> Path:
+        if name in self._from_config_file and name in self._configs:
+            # The config file may name another upstream at the next start, whose servers must not get these ports.
+            name += "@" + hashlib.sha256(self._configs[name].upstream.encode()).hexdigest()[:8]
         return self._file.with_name(f"cluster-{name}.msgpack")
 
     async def _forget_servers(self, config: ProxyConfig) -> None:
@@ -493,7 +501,8 @@ class ProxyManager:
         return {config.name: config for config in read_record(self._file, formats.PROXIES, list[ProxyConfig]) or ()}
 
     async def _write(self) -> None:
-        configs = [*(self._configs[name] for name in sorted(self._configs)), *self._unavailable_configs.values()]
+        stored_configs = {**self._configs, **self._from_config_file, **self._unavailable_configs}
+        configs = [config for _, config in sorted(stored_configs.items()) if config is not None]
         await asyncio.to_thread(write_record, self._file, formats.PROXIES, configs)
 
 
@@ -504,9 +513,11 @@ def _reopen_listener(listen: str, requested_listen: str, inherited_socket: HasFi
     chooses a free port.
     """
     if inherited_socket is not None:
-        if bound_address(inherited_socket) == listen or bound_address(inherited_socket) == format_socket_address(
-            resolve_listen_address(listen)[1]
-        ):
+        if bound_address(inherited_socket) == listen:
+            return inherited_socket
+        bound_host, bound_port = parse_address(bound_address(inherited_socket))
+        _, (host, port, *_) = resolve_listen_address(listen)
+        if host == bound_host and port in (0, bound_port):
             return inherited_socket
         inherited_socket.close()
     try:

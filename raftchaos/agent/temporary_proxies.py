@@ -28,7 +28,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.address import UNIX_PREFIX, is_loopback, is_wildcard, parse_address, parse_service, unix_socket_name
+from raftchaos.address import UNIX_PREFIX, parse_address, parse_service, unix_socket_name
 from raftchaos.agent.proxy_config import bound_address, listen_on
 from raftchaos.clock import Clock
 from raftchaos.core.ports.api_backend import ProxyRecord
@@ -41,6 +41,7 @@ from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.identity.unix_socket import runtime_directory
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.own_addresses import on_all_addresses, reaches_listener
 
 _EXPIRY_CHECK_SECONDS: Final = 1.0
 _MAX_NAME_STEM_LENGTH: Final = limits.MAX_PROXY_NAME_LENGTH - len(f"-{limits.MAX_PROXIES}")
@@ -208,11 +209,17 @@ class TemporaryProxyManager:
         """Check a request. Return its proxy with a provisional name and address, and the certificates to trust."""
         if socket_name := unix_socket_name(request.upstream):
             await asyncio.to_thread(self._check_unix_socket, socket_name)
-        spec = ProxySpec(request.name, "127.0.0.1:0", request.upstream, owner=request.owner)
+        spec = ProxySpec(
+            request.name,
+            "127.0.0.1:0",
+            request.upstream,
+            owner=request.owner,
+            forbidden_ports=tuple(self._peer.own_ports),
+        )
         if socket_name:
             return spec, ""
         host, port, is_https = parse_service(request.upstream)
-        self._check_port(host, port)
+        await self._check_port(host, port)
         if is_https:
             if request.forward_proxy:
                 ForwardProxy.parse(request.forward_proxy)
@@ -226,17 +233,21 @@ class TemporaryProxyManager:
             return replace(spec, certificate=str(file), key=str(file), tls="starttls", database=request.database), ""
         return spec, ""
 
-    def _check_port(self, host: str, port: int) -> None:
+    async def _check_port(self, host: str, port: int) -> None:
         """Raise Refused if the peer or one of its proxies listens at this address."""
         temporary_addresses = (address for proxy in self._proxies.values() for address in proxy.addresses)
-        proxy_addresses = {
+        listeners = on_all_addresses(self._peer.own_ports) + [
             parse_address(address, any_port=True)
             for address in itertools.chain(self._peer.configured_addresses(), temporary_addresses)
             if not address.startswith(UNIX_PREFIX)
-        }
-        if port in self._peer.own_ports or any(
-            port == proxy_port and _reaches(host, proxy_host) for proxy_host, proxy_port in proxy_addresses
-        ):
+        ]
+        if all(port != listen_port for _, listen_port in listeners):
+            return  # This saves the lookup of the host, which may be slow.
+        try:
+            addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        except OSError:
+            return  # Only a forward proxy may know the host. The proxy checks each of its connections, too.
+        if any(reaches_listener(str(address[0]), port, listeners) for *_, address in addresses):
             raise Refused(f"the port {port} belongs to the peer or to one of its proxies")
 
     def _check_unix_socket(self, socket_name: str) -> None:
@@ -296,14 +307,6 @@ def _close(sockets: Iterable[socket.socket]) -> None:
         with sock:
             if sock.family == socket.AF_UNIX:
                 Path(sock.getsockname()).unlink(missing_ok=True)
-
-
-def _reaches(host: str, listen_host: str) -> bool:
-    """Return whether a connection to `host` can arrive at a socket that listens on `listen_host`."""
-    host = host.removeprefix("::ffff:")
-    if host == "localhost" or is_wildcard(host):
-        return is_wildcard(listen_host) or listen_host in ("127.0.0.1", "::1")
-    return host == listen_host or (is_loopback(host) and is_wildcard(listen_host))
 
 
 def _kind_of(upstream: str) -> str:

@@ -5,7 +5,6 @@ The *service* is the user's program under test, and its *dependencies* are the s
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass
 from pathlib import Path
@@ -86,7 +85,7 @@ def plan_peer(
         *existing_proxy_configs,
         *(proxy.to_config() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
     ]
-    settings = existing_settings or {**_name_settings(config.parent), **_port_settings(busy_ports)}
+    settings = existing_settings or {**_name_settings(config), **_port_settings(busy_ports)}
     return PlannedPeer({**settings, "proxies": proxy_configs}, dependency_proxies, *entry_proxies)
 
 
@@ -99,21 +98,16 @@ def _port_settings(busy_ports: Set[int]) -> dict[str, str]:
     return {"listen": f"127.0.0.1:{port}", "raft-listen": f"127.0.0.1:{port + 1}"}
 
 
-def _name_settings(folder: Path) -> dict[str, str]:
-    """Return settings with an unused peer name and, if necessary, a data directory.
+def _name_settings(config: Path) -> dict[str, str]:
+    """Return settings with a peer name and, if necessary, a data directory.
 
-    `folder` holds the configuration file. The peer is named after the parent of `folder`, which is the user's project.
-    If a data directory for that name already exists, a number is appended, so that two projects share no state. If the
-    default data directory is unusable, as in many containers, the data is stored in `folder`.
+    The peer is named after the user's project, which contains the folder of the configuration file `config`. If the
+    default data directory is unusable, as in many containers, the data is stored beside that file.
     """
-    base_name = sanitize_name(absolute_path(folder).parent.name) or default_name()
-    name = base_name
-    numbers = itertools.count(2)
+    folder = config.parent
+    name = sanitize_name(absolute_path(folder).parent.name) or default_name()
     try:
-        while default_data_dir(name).exists():
-            # Truncate the name so that a hyphen and four digits still fit into a DNS label of 63 characters.
-            name = f"{base_name[:58]}-{next(numbers)}"
-        is_default_dir_usable = check_disk(default_data_dir(name)).state == "ok"
+        is_default_dir_usable = check_disk(default_data_dir(name, config)).state == "ok"
     except (OSError, HostEnvironmentError):
         is_default_dir_usable = False
     if is_default_dir_usable:

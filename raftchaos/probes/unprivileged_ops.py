@@ -10,33 +10,22 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import errno
-import ipaddress
 import os
 import re
 import socket
 import ssl
 import stat
-import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.address import is_link_local
 from raftchaos.files import read_regular_file
+from raftchaos.own_addresses import on_all_addresses, reaches_listener, true_destination
 from raftchaos.probes.base import ProbePolicy
 
 _PROC_SUPER_MAGIC: Final = 0x9FA0  # From linux/magic.h.
 
-# From linux/netlink.h and linux/rtnetlink.h.
-_NLM_F_REQUEST: Final = 1
-_NLMSG_HEADER_BYTES: Final = 16
-_RTA_HEADER_BYTES: Final = 4
-_RTM_GETROUTE: Final = 26
-_RTA_DST: Final = 1
-_RTN_LOCAL: Final = 2
-
-_MAX_NETLINK_REPLY_BYTES: Final = 4096
-_ROUTE_TYPE_OFFSET: Final = 23  # The position of `rtm_type` in a netlink reply.
 _MAX_SYMLINKS: Final = 40  # The kernel has the same limit.
 _MAX_CA_FILE_BYTES: Final = 1024 * 1024
 _PEM_CERTIFICATE: Final = re.compile("-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
@@ -65,15 +54,12 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         OSError: The attempt failed immediately.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    # Connecting a UDP socket sends nothing, but reveals the address to which the kernel would really connect.
-    with socket.socket(family, socket.SOCK_DGRAM) as udp_socket:
-        udp_socket.connect((host, port))
-        destination = udp_socket.getpeername()
+    destination = true_destination(host, port)
     if not policy.allow_link_local and is_link_local(destination[0]):
         raise AddressBlockedError(
             f"{destination[0]} is a link-local or metadata address; to allow it, start the peer with --probe-link-local"
         )
-    if port in policy.blocked_ports and _is_local_address(_parse_ip(destination[0])):
+    if reaches_listener(host, port, on_all_addresses(policy.blocked_ports)):
         raise AddressBlockedError(f"{port} is a port of this peer itself, which experiments may not contact")
     tcp_socket = ConnectingSocket(family, socket.SOCK_STREAM)
     try:
@@ -84,20 +70,6 @@ def start_connect(host: str, port: int, policy: ProbePolicy) -> ConnectingSocket
         tcp_socket.close()
         raise
     return tcp_socket
-
-
-def _is_local_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
-    """Return whether an address belongs to this machine, according to the kernel's routing table."""
-    address_bytes = address.packed
-    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
-    # A `struct rtmsg`, followed by one attribute that holds the destination.
-    query = (
-        struct.pack("BB10xHH", family, 8 * len(address_bytes), _RTA_HEADER_BYTES + len(address_bytes), _RTA_DST)
-        + address_bytes
-    )
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
-        netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _RTM_GETROUTE, _NLM_F_REQUEST) + query)
-        return netlink.recv(_MAX_NETLINK_REPLY_BYTES)[_ROUTE_TYPE_OFFSET] == _RTN_LOCAL
 
 
 def resolve_host(host: str, port: int, family: int) -> list[tuple[int, str]]:
@@ -191,11 +163,6 @@ def _explaining_denial() -> Iterator[None]:
         yield
     except PermissionError:
         raise PermissionError(errno.EACCES, "only world-readable files can be checked") from None
-
-
-def _parse_ip(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    address = ipaddress.ip_address(text.partition("%")[0])
-    return getattr(address, "ipv4_mapped", None) or address
 
 
 def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:

@@ -231,6 +231,10 @@ class ProxyLink:
     async def remove_proxy(self, name: str) -> None:
         """Do nothing, since a simulated machine's proxies are fixed."""
 
+    async def proxies(self) -> dict[str, ProxySpec]:
+        """Return no proxies, since a simulated machine's proxies are fixed."""
+        return {}
+
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return no sockets."""
         return {}

@@ -357,6 +357,10 @@ class ProxyControl(Protocol):
         """
         ...
 
+    async def proxies(self) -> dict[str, ProxySpec]:
+        """Return the running proxies by name, including any that the previous main process started."""
+        ...
+
     @property
     def dropped_buckets(self) -> int:
         """The number of traffic buckets that were dropped because `take_buckets` was not called in time."""

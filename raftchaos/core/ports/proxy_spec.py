@@ -70,8 +70,6 @@ class ClusterSpec(Record, frozen=True, forbid_unknown_fields=False):
     """The port range for the servers' proxies, as `HOST:FIRST-LAST`."""
     file: str
     """The path of the file to which the data plane writes `AnnouncedServers`."""
-    forbidden_ports: tuple[int, ...] = ()
-    """The peer's own ports, to which these proxies never forward."""
 
     def __post_init__(self) -> None:
         parse_address(self.listen)
@@ -129,6 +127,8 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """For a temporary proxy, the files with the CAs that it trusts in addition to the system's."""
     forward_proxy: str = ""
     """For a temporary proxy, the URL of the HTTP proxy through which it reaches its upstream, if any."""
+    forbidden_ports: tuple[int, ...] = ()
+    """The peer's own ports, to which the proxy never connects at any address of this machine."""
 
     def __post_init__(self) -> None:
         if not self.unix_upstream:

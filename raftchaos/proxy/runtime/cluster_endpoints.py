@@ -138,8 +138,7 @@ class ClusterPortMap:
 
         A malicious client can make a server announce any address, and could thus reach services that are private to
         this machine (server-side request forgery). A loopback or link-local address is therefore allowed only if
-        `upstream_host`, which the administrator has configured, has the same kind of address. Even then, the ports on
-        which raftchaos itself listens are forbidden.
+        `upstream_host`, which the administrator has configured, has the same kind of address.
 
         Raises:
             PermissionError: An address is not allowed.
@@ -154,12 +153,8 @@ class ClusterPortMap:
                     f"it has a {scope} address, but the upstream {upstream_host} does not; to allow this, give the "
                     f"upstream a {scope} address too"
                 )
-            elif port in self.spec.forbidden_ports:
-                reason = "that is a port of this peer itself"
-            else:
-                continue
-            self.report_problem(f"refusing to relay to {format_address(str(host), int(port))}: {reason}")
-            raise PermissionError(reason)
+                self.report_problem(f"refusing to relay to {format_address(str(host), int(port))}: {reason}")
+                raise PermissionError(reason)
 
     def report_problem(self, problem: str) -> None:
         """Log and store a reason why clients may bypass the proxies. Each problem is reported once."""

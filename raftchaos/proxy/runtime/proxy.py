@@ -25,6 +25,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, Protocol, cast
 
+from aiohappyeyeballs import AddrInfoType
+
 from raftchaos import limits
 from raftchaos.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.clock import Clock
@@ -36,6 +38,7 @@ from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.coverage import MissCause
+from raftchaos.own_addresses import Listener, on_all_addresses, reaches_listener
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
@@ -54,7 +57,6 @@ from raftchaos.proxy.runtime.listener import HandshakeOverride, ProxyListener, R
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import TimerHeap
 from raftchaos.proxy.runtime.upstream import (
-    AddressCheck,
     connect_by_name,
     connect_through,
     connect_transparently,
@@ -99,6 +101,9 @@ class ProxyServer:
         self.cluster = cluster
         self.sockets = sockets
         """The listening sockets. Only a temporary proxy has more than one."""
+        self._own_addresses: list[Listener] = [
+            sock.getsockname()[:2] for sock in sockets if sock.family != socket.AF_UNIX
+        ]
         self.stats = ProxyCounters(shared.aggregator.counters_for(spec.name))
         self.stats.on_servers_announced = self._on_servers_announced
         self._has_unproxied_servers = False  # Whether a client was told to use a server that has no proxy.
@@ -106,11 +111,6 @@ class ProxyServer:
         host = self._service_host
         port = self._service_port
         https = spec.upstream.startswith(HTTPS_PREFIX)
-        # Only a spare port has a server number. Its upstream address is announced by the cluster rather than configured
-        # by the administrator, and so must be checked.
-        self._check_addresses: AddressCheck | None = (
-            partial(cluster.check_addresses, host) if cluster and spec.server_number else None
-        )
         self.tls = UpstreamTls(spec.ca, spec.client_certificate, spec.extra_cas) if https else None
         rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
         self._builtin_faults = (
@@ -360,7 +360,9 @@ class ProxyServer:
         to_original_destination = partial(open_original_destination, accepted_socket, self._service_port, outgoing=True)
         return self._shared.passthrough.relay(
             accepted_socket,
-            partial(open_socket, *self.upstream, self._forward_proxy) if self.upstream else to_original_destination,
+            partial(open_socket, *self.upstream, self._check_addresses, self._forward_proxy)
+            if self.upstream
+            else to_original_destination,
         )
 
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
@@ -504,7 +506,8 @@ class ProxyServer:
         except (OSError, TimeoutError, RaftchaosError) as error:
             self.stats.upstream_errors += 1
             uses_https = self.tls is not None or self._forward_proxy is not None
-            if uses_https and str(error) != self._last_connect_error:  # Log it once, not for every client.
+            needs_explanation = uses_https or isinstance(error, PermissionError)
+            if needs_explanation and str(error) != self._last_connect_error:  # Log it once, not for every client.
                 self._last_connect_error = str(error)
                 log.warning(
                     "the proxy %s cannot reach %s: %s", self.spec.name, self.spec.upstream, str(error) or "no response"
@@ -518,12 +521,29 @@ class ProxyServer:
         if socket_name := self.spec.unix_upstream:
             await connect_unix(protocol_factory, socket_name)
         elif self.upstream is not None and self._forward_proxy is not None:
-            await connect_through(self._forward_proxy, protocol_factory, *self.upstream, tls)
+            await connect_through(self._forward_proxy, protocol_factory, *self.upstream, tls, self._check_addresses)
         elif self.upstream is not None:
             await connect_by_name(protocol_factory, *self.upstream, tls, self._check_addresses)
         # A transparent proxy connects to the client's original destination.
         elif client.transport is not None:
             await connect_transparently(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)
+
+    async def _check_addresses(self, addresses: Sequence[AddrInfoType]) -> None:
+        """Raise `PermissionError` if the proxy must not connect to one of the resolved addresses of its upstream."""
+        listeners = [*on_all_addresses(self.spec.forbidden_ports), *self._own_addresses]
+        # Only a spare port has a server number. Its upstream is announced by a server, and not chosen by a user.
+        announcing_cluster = self.cluster if self.spec.server_number else None
+        if announcing_cluster is not None:
+            await announcing_cluster.check_addresses(self._service_host, addresses)
+            cluster_proxies = (proxy for proxy in self._shared.proxies.values() if proxy.cluster is not None)
+            listeners += [listener for proxy in cluster_proxies for listener in proxy._own_addresses]
+        for *_, (host, port, *_) in addresses:
+            if reaches_listener(str(host), int(port), listeners):
+                address = format_address(str(host), int(port))
+                problem = f"refusing to relay to {address}: that is a port of this peer itself"
+                if announcing_cluster is not None:
+                    announcing_cluster.report_problem(problem)
+                raise PermissionError(problem)
 
     def _upstream_protocol(self, endpoint: SocketEndpoint) -> asyncio.Protocol:
         client = endpoint.opposite.transport

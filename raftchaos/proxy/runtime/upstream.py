@@ -44,8 +44,8 @@ async def connect_by_name(
     protocol_factory: Callable[[], asyncio.Protocol],
     host: str,
     port: int,
-    tls: ssl.SSLContext | None = None,
-    check: AddressCheck | None = None,
+    tls: ssl.SSLContext | None,
+    check: AddressCheck,
 ) -> None:
     """Resolve a host and connect to it. With `tls`, the service's certificate must match `host`.
 
@@ -54,10 +54,14 @@ async def connect_by_name(
         TimeoutError: All attempts together took longer than `limits.PROXY_CONNECT_TIMEOUT`.
     """
     async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
-        addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        if check is not None:
-            await check(addresses)
+        addresses = await _resolve(host, port, check)
         await connect(protocol_factory, addresses, **({"ssl": tls, "server_hostname": host} if tls else {}))
+
+
+async def _resolve(host: str, port: int, check: AddressCheck) -> Sequence[AddrInfoType]:
+    addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    await check(addresses)
+    return addresses
 
 
 async def connect_through(
@@ -66,10 +70,11 @@ async def connect_through(
     host: str,
     port: int,
     tls: ssl.SSLContext | None,
+    check: AddressCheck,
 ) -> None:
     """Connect to a host through an HTTP forward proxy. This is otherwise the same as `connect_by_name`."""
     async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
-        sock = await open_socket(host, port, forward_proxy)
+        sock = await open_socket(host, port, check, forward_proxy)
         with _closing_on_error(sock):
             await _attach_to_loop(protocol_factory, sock, **({"ssl": tls, "server_hostname": host} if tls else {}))
 
@@ -102,14 +107,16 @@ def _closing_on_error(sock: socket.socket) -> Iterator[socket.socket]:
         raise
 
 
-async def open_socket(host: str, port: int, forward_proxy: ForwardProxy | None = None) -> socket.socket:
+async def open_socket(
+    host: str, port: int, check: AddressCheck, forward_proxy: ForwardProxy | None = None
+) -> socket.socket:
     """Return a connected socket that the event loop does not manage. Raises the same errors as `connect_by_name`."""
     async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
         if forward_proxy is not None:
-            with _closing_on_error(await open_socket(forward_proxy.host, forward_proxy.port)) as sock:
+            with _closing_on_error(await open_socket(forward_proxy.host, forward_proxy.port, check)) as sock:
                 await forward_proxy.request_tunnel(sock, host, port)
             return sock
-        addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        addresses = await _resolve(host, port, check)
         return await start_connection(addresses, happy_eyeballs_delay=limits.HAPPY_EYEBALLS_DELAY)
 
 

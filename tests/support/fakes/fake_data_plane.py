@@ -112,6 +112,10 @@ class FakeDataPlane:
         self._proxies.pop(name, None)
         self._wanted = {key: injection for key, injection in self._wanted.items() if injection[1] != name}
 
+    async def proxies(self) -> dict[str, ProxySpec]:
+        """Return no proxies, because the fake never outlives its main process."""
+        return {}
+
     async def take_sockets(self) -> dict[str, HasFileno]:
         """Return no sockets, because the fake never outlives its main process."""
         return {}

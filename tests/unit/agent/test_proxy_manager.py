@@ -106,6 +106,20 @@ async def test_configured_proxies_override_stored_ones_and_others_remain(tmp_pat
     restarted.close()
 
 
+async def test_a_configured_proxy_is_not_stored_and_only_hides_a_stored_one(tmp_path: Path) -> None:
+    async def upstreams_with(*configured_names: str) -> dict[str, str]:
+        proxies = make_manager(tmp_path)
+        await proxies.open([(name, "127.0.0.1:0", "127.0.0.1:10") for name in configured_names])
+        proxies.close()
+        return {record.name: record.upstream for record in await proxies.records()}
+
+    first = make_manager(tmp_path)
+    await first.add("web", "127.0.0.1:0", UPSTREAM)
+    first.close()
+    assert await upstreams_with("web", "cache") == {"web": "127.0.0.1:10", "cache": "127.0.0.1:10"}
+    assert await upstreams_with() == {"web": UPSTREAM}
+
+
 async def test_a_running_proxy_process_gives_the_sockets_back(tmp_path: Path) -> None:
     control = SurvivingDataPlane()
     proxies = make_manager(tmp_path, control)
@@ -114,7 +128,7 @@ async def test_a_running_proxy_process_gives_the_sockets_back(tmp_path: Path) ->
     proxies.close()
     control.sockets = {"web": listen_on(record.listen), "gone": listen_on("127.0.0.1:0")}
     restarted = make_manager(tmp_path, control)
-    await restarted.open()
+    await restarted.open([("web", "127.0.0.1:0", UPSTREAM, "", "")])
     assert (await restarted.records())[0].listen == record.listen
     assert control.removed == ["gone"]
     assert control.added["web"].fileno() > 0

@@ -9,6 +9,7 @@ import pytest
 from raftchaos.address import DEFAULT_API
 from raftchaos.config import (
     default_name,
+    load_settings,
     peer_settings,
     read_config,
 )
@@ -211,3 +212,14 @@ def test_notifier_names_must_be_unique(tmp_path: Path) -> None:
     duplicate_names = NOTIFIERS.replace("chat, type", "pager, type")
     with pytest.raises(InvalidDocument, match="pager again"):
         read_config(write_config(tmp_path, duplicate_names))
+
+
+def test_a_project_has_its_own_data_directory_but_a_networked_peer_keeps_its_one(tmp_path: Path) -> None:
+    files = [tmp_path / "first.yaml", tmp_path / "second.yaml"]
+    for file in files:
+        file.write_text("name: node-1")
+    own_directory = load_settings(None, {"name": "node-1"}).data_dir
+    assert len({own_directory, *(load_settings(file).data_dir for file in files)}) == 3
+    (tmp_path / "link").symlink_to(tmp_path)
+    assert load_settings(tmp_path / "link" / "first.yaml").data_dir == load_settings(files[0]).data_dir
+    assert load_settings(files[0], {"listen": "192.0.2.1:7480"}).data_dir == own_directory

@@ -14,7 +14,7 @@ import pytest
 import yaml
 
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
-from raftchaos.config import peer_settings, read_config
+from raftchaos.config import load_settings, read_config
 from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 
@@ -52,7 +52,7 @@ def written_application(result: CliResult) -> dict[str, Any]:
 
 
 def secret_files() -> list[Path]:
-    return list(peer_settings({}, read_config(Path("chaos/peer.yaml"))).secret_dir.glob("*/*"))
+    return list(load_settings(Path("chaos/peer.yaml")).secret_dir.glob("*/*"))
 
 
 def json_login(application: OrderService, password: str = PASSWORD) -> str:

@@ -16,7 +16,7 @@ import pytest
 
 from raftchaos.cli import init_prompts
 from raftchaos.cli.files import read_documents
-from raftchaos.config import peer_settings, read_config
+from raftchaos.config import load_settings, peer_settings, read_config
 from raftchaos.files import open_lock
 from raftchaos.model.loader import resolve
 from raftchaos.onboarding import peer
@@ -164,7 +164,7 @@ def test_adding_a_dependency_keeps_the_existing_peer_settings(raftchaos: Callabl
 
 def test_init_asks_to_restart_a_running_peer(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *INIT_OPTIONS).code == 0
-    data_dir = peer_settings({}, read_config(Path("chaos/peer.yaml"))).data_dir
+    data_dir = load_settings(Path("chaos/peer.yaml")).data_dir
     (data_dir / "raft").mkdir(parents=True)
     lock = open_lock(data_dir / "lock")
     fcntl.flock(lock, fcntl.LOCK_EX)

@@ -15,7 +15,7 @@ from raftchaos.address import parse_address
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.clock import SystemClock
-from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
+from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec, TlsFiles
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, UsageError
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
@@ -135,6 +135,37 @@ async def test_a_client_cannot_reach_the_peer_through_an_announced_address(tmp_p
         file = tmp_path / "cluster-db.msgpack"
         await until(lambda: "link-local" in str(read_record(file, CLUSTER_SERVERS, AnnouncedServers)), 60)
         assert "a port of this peer itself" in (await proxies.records())[0].problems[0]
+
+
+async def test_no_proxy_relays_to_the_peer_or_to_itself_and_a_changed_config_takes_effect(tmp_path: Path) -> None:
+    cluster, ports = spare_ports(2)
+    plane = ProxySupervisor(tmp_path / "proxy", SystemClock())
+    async with contextlib.AsyncExitStack() as stack:
+        server = await stack.enter_async_context(await asyncio.start_server(serve_redirect, "127.0.0.1", 0))
+        upstream = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        peer_socket = stack.enter_context(listen_on("127.0.0.1:0"))
+        peer_port = peer_socket.getsockname()[1]
+        await plane.start()
+        stack.push_async_callback(plane.stop)
+
+        async def start_main_process(plain_upstream: str) -> dict[str, str]:
+            proxies = ProxyManager(tmp_path, control=plane, forbidden_ports=[peer_port])
+            stack.callback(proxies.close)
+            clustered = ("db", "127.0.0.1:0", upstream, *TlsFiles(), cluster)
+            await proxies.open([clustered, ("plain", "127.0.0.1:0", plain_upstream)])
+            return {record.name: record.listen for record in proxies.records_without_stats()}
+
+        addresses = await start_main_process(f"0.0.0.0:{peer_port}")
+        spare_port_of_itself = await redirect_target(addresses["db"], f"0.0.0.0:{ports[0]}")
+        for proxy in (addresses["plain"], spare_port_of_itself):
+            with pytest.raises((ConnectionError, IndexError)):
+                await redirect_target(proxy, "a:1")
+        with pytest.raises(BlockingIOError):
+            peer_socket.accept()
+        assert (await plane.stats())["db-1"].upstream_errors == 1
+
+        assert await start_main_process(upstream) == addresses
+        assert await redirect_target(addresses["plain"], "a:1") == "a:1"
 
 
 @pytest.mark.parametrize(
