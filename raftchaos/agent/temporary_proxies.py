@@ -230,7 +230,7 @@ class TemporaryProxyManager:
             file, _ = await asyncio.to_thread(
                 ensure_host_certificates, self._peer.certificates, _DATABASE_CERTIFICATE_HOST
             )
-            return replace(spec, certificate=str(file), key=str(file), tls="starttls", database=request.database), ""
+            return replace(spec, certificate=str(file), key=str(file), tls="starttls"), ""
         return spec, ""
 
     async def _check_port(self, host: str, port: int) -> None:

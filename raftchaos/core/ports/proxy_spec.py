@@ -121,8 +121,6 @@ class ProxySpec(Record, frozen=True, forbid_unknown_fields=False):
     """
     owner: str = ""
     """The ID of the client that owns this proxy, if the proxy is temporary."""
-    database: str = ""
-    """For a temporary proxy that terminates inner TLS, the protocol of its upstream: `postgresql` or `mysql`."""
     extra_cas: tuple[str, ...] = ()
     """For a temporary proxy, the files with the CAs that it trusts in addition to the system's."""
     forward_proxy: str = ""

@@ -48,6 +48,7 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.REDIS_SCRIPT: _Wording(
         "Redis script", "that may write (to reject all scripts, list eval, evalsha and fcall in `match.command`)"
     ),
+    MissCause.POSSIBLE_WRITE: _Wording("SQL statement", "that could not be made read-only and may have written"),
     MissCause.ALREADY_CONNECTED: _Wording(
         "connection", "that clients had opened earlier and kept using (this fault acts only on new connections)"
     ),

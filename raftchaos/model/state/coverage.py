@@ -45,6 +45,7 @@ class MissCause(StrEnum):
     UNPROXIED_MEMBERS = "unproxied_member"
     REDIS_COMMAND = "unknown_command"
     REDIS_SCRIPT = "unread_script"
+    POSSIBLE_WRITE = "possible_write"
     ALREADY_CONNECTED = "already_open"
     OUTBOUND_NOT_REDIRECTED = "escaped"
     PROXY_BYPASSED = "bypassed"

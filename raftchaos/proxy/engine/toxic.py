@@ -235,6 +235,14 @@ class Toxic:
         """Return an error reply to send in place of the service, or None to forward the request."""
         return None
 
+    @property
+    def read_only_effect(self) -> EffectCounters | None:
+        """The counters of the fault if it makes SQL transactions read-only, and otherwise None.
+
+        The server then decides which statements fail, so the protocol filter has to count them.
+        """
+        return None
+
     def override_state_query(self, request: Any) -> Any:
         """Override the answer to a state query, such as Redis' INFO, to match the errors that `refuse` returns.
 

@@ -7,7 +7,7 @@ number, so they are reproducible.
 - A `ConnectionFault` affects whole connections, regardless of their protocol, or with `call` the bytes of single calls.
 - An `HttpFault` affects single HTTP requests. Its subclass `HttpEditFault` edits requests or responses in transit.
 - A `RefusingFault` answers the requests of a protocol such as Redis with the errors that a real server would send.
-- A `StatementFault` is a `RefusingFault` for SQL. It classifies statements with regular expressions.
+- A `StatementFault` is a `RefusingFault` for SQL.
 
 A fault's *effect* is a set of named counters that report what it has done. An *exchange* is an HTTP request with its
 response. DOWNSTREAM is the direction from the service to the client.
@@ -31,11 +31,12 @@ from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
-from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
+from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
+from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
 from raftchaos.safe_regex import Glob
 
 _REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
@@ -64,17 +65,8 @@ _HTTP_ONLY_MISSES: Final = frozenset(
 
 _SQL_COMMENT: Final = re.compile(r"/\*.*?(?:\*/|\Z)|--[^\n]*", re.DOTALL)
 """An SQL comment. An unterminated comment extends to the end of the text, which avoids rescanning at each `/*`."""
-_STRING_LITERAL: Final = re.compile(r"'[^']*+'?")
-_MAX_STATEMENT_SPLITS: Final = 16  # A query text is split into statements at no more than this many semicolons.
-_WRITE_STATEMENT: Final = re.compile(
-    r"(?:with\b.*?\b)?"
-    r"(insert|update|delete|merge|replace|truncate|copy(?= [^ (]+(?: ?\([^()]*\))? from\b)|load"
-    r"|(?:create|alter|drop)(?: \w+)?|grant|revoke)\b"
-    r"|select\b.*\b(for (?:no key )?(?:update|(?:key )?share))\b"
-)
-"""A statement that writes (group 1 is its command), or a SELECT that locks rows (group 2 is its locking clause)."""
 _CONTROL_STATEMENT: Final = re.compile(
-    r"(abort|begin|close|commit|deallocate|discard|end|listen|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
+    r"(abort|begin|close|commit|deallocate|discard|end|release|reset|rollback|savepoint|set|show|start|unlisten)\b"
 )
 """A statement that controls the session or a transaction.
 
@@ -412,6 +404,11 @@ class RefusingToxic(Toxic):
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
         count_non_http_traffic(self._fault, self.protocol, kind, count)
 
+    @property
+    def read_only_effect(self) -> EffectCounters | None:
+        fault = self._fault
+        return fault.effect if isinstance(fault, StatementFault) and fault.imitates_replica else None
+
     def refuse(self, request: Any) -> bytes | None:
         fault = self._fault
         if fault.skips_call(self._client.current_call) or (reply := fault.error_reply(request)) is None:
@@ -473,14 +470,14 @@ class StatementFault(RefusingFault):
     A statement that the parameter `call` selects is refused even if it does not write.
     """
 
-    def __init__(self, parameters: StatementFaultParameters, seed: int) -> None:
+    def __init__(self, parameters: StatementFaultParameters, seed: int, *, is_read_only: bool) -> None:
         super().__init__(parameters, seed)
         queries = parameters.match and parameters.match.query
         patterns = [" ".join(query.lower().split()) for query in queries or ()]
         self._query_globs = [Glob(pattern) for pattern in patterns]
         self._refuses_commits = any(pattern.startswith("commit") for pattern in patterns)
-        self.has_query_matcher = bool(patterns)
-        """Whether `match.query` selects the statements. If so, state queries report the server's real state."""
+        self.imitates_replica = is_read_only and not patterns and self.probability == 1 and self.call_selector is None
+        """Whether all writes fail as on a replica. If so, transactions are read-only, and state queries say so."""
 
     def command_to_refuse(self, statement: str, *, include_reads: bool = False) -> str | None:
         """Return the SQL command, such as "UPDATE", if the statement should be refused, and otherwise None.
@@ -488,9 +485,9 @@ class StatementFault(RefusingFault):
         Args:
             include_reads: Whether to also refuse statements that only read.
         """
-        text = " ".join(_SQL_COMMENT.sub(" ", statement).lower().split())
-        statements = [piece.strip() for piece in _STRING_LITERAL.sub("''", text).split(";", _MAX_STATEMENT_SPLITS)]
-        if self._refuses_commits and statements[0] == "commit":
+        mysql = self.protocol == "mysql"
+        statements = [piece.text for piece in split_statements(statement.encode(), mysql=mysql)]
+        if self._refuses_commits and statements[:1] == ["commit"]:
             return "COMMIT"
         is_selected_call = self.call_selector is not None
         statements = [
@@ -498,17 +495,16 @@ class StatementFault(RefusingFault):
         ]
         if not statements:
             return None
-        write_match = next(filter(None, map(_WRITE_STATEMENT.match, statements)), None)
+        command = next(filter(None, (write_command(piece, mysql=mysql) for piece in statements)), None)
         if self._query_globs:
+            text = " ".join(_SQL_COMMENT.sub(" ", statement).lower().split())
             is_selected = any(glob.matches(text) for glob in self._query_globs)
         else:
-            is_selected = write_match is not None or include_reads or is_selected_call
+            is_selected = command is not None or include_reads or is_selected_call
         if not is_selected:
             self.count_unmatched()
             return None
-        if write_match is None:
-            return statements[0].split()[0].upper()
-        return (write_match[1] or f"select {write_match[2]}").upper()
+        return command or statements[0].split()[0].upper()
 
     def counter_name(self, request: Any) -> str:
         return "statements"

@@ -7,51 +7,53 @@ from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.mysql_error import ERROR_NUMBERS, MySqlErrorParameters
 from raftchaos.proxy.faults.base import StatementFault
-from raftchaos.proxy.protocols.mysql.filter import error_packet
+from raftchaos.proxy.protocols.mysql.codec import error_payload, read_only_error
+from raftchaos.proxy.protocols.mysql.filter import MySqlRequest
 
 _ERRORS: Final = {
-    "read_only": (
-        "HY000",
-        "The MariaDB server is running with the --read-only option so it cannot execute this statement",
-    ),
     "deadlock": ("40001", "Deadlock found when trying to get lock; try restarting transaction"),
     "lock_wait_timeout": ("HY000", "Lock wait timeout exceeded; try restarting transaction"),
     "interrupted": ("70100", "Query execution was interrupted"),
     "disk_full": ("HY000", "Disk full; waiting for someone to free some space..."),
     "too_many_connections": ("08004", "Too many connections"),
 }
-"""The SQLSTATE and message of each error, as MariaDB 10.11 sends them."""
-_SHOW_READ_ONLY: Final = re.compile(r"\s*show\s+(global\s+)?variables\s+like\s+'read_only'[\s;]*", re.IGNORECASE)
-_SELECT_READ_ONLY: Final = re.compile(r"\s*select\s+(@@(?:global\.)?read_only)[\s;]*", re.IGNORECASE)
+"""The SQLSTATE and message of each error whose text does not name the product."""
+_SHOW_READ_ONLY: Final = re.compile(
+    r"\s*show\s+(?:global\s+)?variables\s+like\s+'((super_)?read_only)'[\s;]*", re.IGNORECASE
+)
+_SELECT_READ_ONLY: Final = re.compile(r"\s*select\s+(@@(?:global\.)?(super_)?read_only)[\s;]*", re.IGNORECASE)
 
 
 class MySqlError(StatementFault):
-    """Rejects statements or logins. In all methods, `request` is the text of a statement, or "" for a login."""
+    """Rejects statements or logins."""
 
     type: ClassVar[str] = "mysql_error"
     protocol: ClassVar[str] = "mysql"
 
     def __init__(self, parameters: MySqlErrorParameters, seed: int) -> None:
-        super().__init__(parameters, seed)
-        self._error_packet = error_packet(ERROR_NUMBERS[parameters.error], *_ERRORS[parameters.error])
+        super().__init__(parameters, seed, is_read_only=parameters.error == "read_only")
+        self._error = parameters.error
         self.refuses_logins = parameters.error == "too_many_connections"
-        # If the fault is limited to certain queries, the server keeps reporting its real `read_only` setting.
-        self._imitates_replica = parameters.error == "read_only" and not self.has_query_matcher
 
-    def error_reply(self, request: str) -> bytes | None:
-        if self.refuses_logins:
-            return None if request else self._error_packet
-        return self._error_packet if request and self.command_to_refuse(request) else None
+    def error_reply(self, request: MySqlRequest) -> bytes | None:
+        is_login = not request.statement
+        if is_login != self.refuses_logins or not (is_login or self.command_to_refuse(request.statement)):
+            return None
+        if self._error == "read_only":
+            return read_only_error(is_mariadb=request.is_mariadb)
+        return error_payload(ERROR_NUMBERS[self._error], *_ERRORS[self._error])
 
-    def override_state_query(self, request: str) -> bytes | None:
-        """If `request` queries the variable `read_only`, return a replacement query that reports it as enabled.
+    def override_state_query(self, request: MySqlRequest) -> bytes | None:
+        """If `request` queries `read_only` or `super_read_only`, return a query that reports it as enabled.
 
         Return None for other requests, or if the fault does not imitate a read-only replica.
         """
-        if self._imitates_replica and _SHOW_READ_ONLY.fullmatch(request):
-            return b"SELECT 'read_only' AS Variable_name, 'ON' AS Value"
-        match = _SELECT_READ_ONLY.fullmatch(request) if self._imitates_replica else None
-        return None if match is None else f"SELECT 1 AS `{match[1]}`".encode()
+        match = _SHOW_READ_ONLY.fullmatch(request.statement) or _SELECT_READ_ONLY.fullmatch(request.statement)
+        if not self.imitates_replica or match is None or (match[2] and request.is_mariadb):
+            return None
+        if match.re is _SHOW_READ_ONLY:
+            return f"SELECT '{match[1].lower()}' AS Variable_name, 'ON' AS Value".encode()
+        return f"SELECT 1 AS `{match[1]}`".encode()
 
-    def counter_name(self, request: str) -> str:
-        return "statements" if request else "connections"
+    def counter_name(self, request: MySqlRequest) -> str:
+        return "statements" if request.statement else "connections"

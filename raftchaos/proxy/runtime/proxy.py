@@ -70,7 +70,7 @@ from raftchaos.proxy.tls.alpn import connect_with_alpn
 from raftchaos.proxy.tls.mysql_upstream import MySqlUpstreamTls
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
-from raftchaos.proxy.tls.starttls import StartTlsProtocol, StartTlsSession
+from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, StartTlsSession
 
 _HTTPS_PORT: Final = 443
 
@@ -157,6 +157,8 @@ class ProxyServer:
         # `spec.tls` is set only if the proxy handles TLS that starts in the middle of a connection (STARTTLS).
         self._handles_starttls = bool(spec.tls)
         self._starttls_termination = self._load_certificate() if spec.tls else None
+        if self._starttls_termination is not None:
+            self._starttls_termination.context.set_alpn_protocols([POSTGRESQL_ALPN])
 
     def _load_certificate(self) -> TlsTermination | None:
         if not self.spec.certificate:
@@ -208,9 +210,7 @@ class ProxyServer:
         if self._starttls_termination is not None:
             self._starttls_termination.refresh()
         context = None if self._starttls_termination is None else self._starttls_termination.context
-        session = StartTlsSession(
-            context, connection.engine.add_protocol_note, encrypts_upstream=self.spec.database == "mysql"
-        )
+        session = StartTlsSession(context, connection.engine.add_protocol_note, encrypts_upstream=self.cluster is None)
         return StartTlsProtocol(connection.client, session, self._on_starttls_rejected)
 
     def _on_starttls_rejected(self) -> None:
@@ -547,7 +547,7 @@ class ProxyServer:
 
     def _upstream_protocol(self, endpoint: SocketEndpoint) -> asyncio.Protocol:
         client = endpoint.opposite.transport
-        if self.spec.database == "mysql" and client and (session := client.get_extra_info("starttls_session")):
+        if self.cluster is None and client and (session := client.get_extra_info("starttls_session")):
             return MySqlUpstreamTls(endpoint, session)
         if self.cluster is None or self.upstream is None:
             return endpoint

@@ -21,6 +21,9 @@ from raftchaos.proxy.runtime.endpoints import SocketEndpoint
 _POSTGRESQL_SSL_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x2f"
 _POSTGRESQL_GSSENC_REQUEST: Final = b"\0\0\0\x08\x04\xd2\x16\x30"
 _POSTGRESQL_REQUEST_BYTES: Final = 8
+POSTGRESQL_ALPN: Final = "postgresql"
+"""The protocol that a server must select if a PostgreSQL client starts TLS without an SSLRequest."""
+_TLS_HANDSHAKE_RECORD: Final = b"\x16"
 
 MYSQL_CLIENT_SSL: Final = 0x08
 """The CLIENT_SSL flag within the second byte of MySQL's capability flags."""
@@ -54,7 +57,8 @@ class StartTlsSession:
             context: The server context with which to terminate TLS, or None to refuse TLS.
             add_protocol_note: Reports how TLS was handled. It is called with the protocol's name and either `tls_ended`
                 (the proxy terminates TLS) or `tls_refused`.
-            encrypts_upstream: Whether `MySqlUpstreamTls` repeats a MySQL client's SSLRequest to the server.
+            encrypts_upstream: Whether `MySqlUpstreamTls` can repeat a MySQL client's SSLRequest to a server that
+                offers TLS.
         """
         self._encrypts_upstream = encrypts_upstream
         self.mysql_ssl_request = b""
@@ -148,7 +152,10 @@ class StartTlsSession:
     # ---- PostgreSQL: the client requests encryption, and the server responds with S or N.
 
     def _handle_postgresql_request(self) -> bytes:
-        """Respond to SSLRequest and GSSENCRequest, and forward any other first message unchanged."""
+        """Respond to SSLRequest and GSSENCRequest, accept direct TLS, and forward any other first message unchanged."""
+        if self._context is not None and self._client_buffer.startswith(_TLS_HANDSHAKE_RECORD):
+            self._client_handler = self._server_handler = None
+            return self._start_tls("postgresql", self._context)
         for _ in range(2):  # A client requests each of the two kinds of encryption at most once.
             request = self._client_buffer[:_POSTGRESQL_REQUEST_BYTES]
             if request not in (_POSTGRESQL_SSL_REQUEST, _POSTGRESQL_GSSENC_REQUEST) or request in self._requests_seen:
@@ -188,6 +195,7 @@ class StartTlsSession:
         elif data[flag_index] & MYSQL_CLIENT_SSL:
             self._add_protocol_note("mysql", "tls_refused")
         server_flags = data[flag_index]
+        self._encrypts_upstream = self._encrypts_upstream and bool(server_flags & MYSQL_CLIENT_SSL)
         flags = server_flags & ~MYSQL_CLIENT_SSL if self._context is None else server_flags | MYSQL_CLIENT_SSL
         return data[:flag_index] + bytes([flags]) + data[flag_index + 1 :]
 

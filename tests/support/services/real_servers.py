@@ -70,7 +70,14 @@ def redis(folder: Path) -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] = ()) -> Iterator[int]:
+def postgres(
+    port: int | None = None,
+    *,
+    logins: str = "",
+    tls: Sequence[Path] = (),
+    programs: Path | None = None,
+    primary: int = 0,
+) -> Iterator[int]:
     """Run a PostgreSQL server that trusts all local clients, and yield its port.
 
     PostgreSQL refuses to run as root, so root runs it as the user `postgres`.
@@ -79,26 +86,28 @@ def postgres(port: int | None = None, *, logins: str = "", tls: Sequence[Path] =
         port: The port to listen on. The default is a free one.
         logins: Lines to put at the top of pg_hba.conf.
         tls: A certificate and its key, if the server should offer TLS.
+        programs: The folder of the server's programs. The default is Debian's.
+        primary: The port of a server of which this one is a standby.
     """
-    bin_directories = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
+    bin_directories = [programs] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin"))
     if not bin_directories:
         pytest.skip("needs postgresql")
     switch_user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] if os.getuid() == 0 else []
+    if switch_user and programs:  # An installation may lie in a folder that only root can enter.
+        switch_user += ["--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
     port = port or free_port()
     folder = Path(tempfile.mkdtemp(prefix="raftchaos-postgres-"))
     if switch_user:
         shutil.chown(folder, "postgres", "postgres")
     data_option = ["-D", str(folder / "data")]
     try:
-        initdb_command = [
-            *switch_user,
-            str(bin_directories[-1] / "initdb"),
-            *data_option,
-            "--username=shop",
-            "--auth=trust",
-            "--no-sync",
-        ]
-        subprocess.run(initdb_command, cwd=folder, check=True, capture_output=True)
+        if primary:
+            source = ["--host=127.0.0.1", f"--port={primary}", "--write-recovery-conf", "--checkpoint=fast"]
+            program, *arguments = ["pg_basebackup", *source]
+        else:
+            program, *arguments = ["initdb", "--auth=trust"]
+        creation = [str(bin_directories[-1] / program), *data_option, *arguments, "--username=shop", "--no-sync"]
+        subprocess.run([*switch_user, *creation], cwd=folder, check=True, capture_output=True)
         options = [
             f"--port={port}",
             "--listen_addresses=127.0.0.1",
@@ -146,6 +155,32 @@ def mariadb(folder: Path, *extra_options: str) -> Iterator[int]:
         *extra_options,
     ]
     with running_server(folder, port, "mariadbd", "--no-defaults", *options, "--innodb-flush-log-at-trx-commit=0"):
+        yield port
+
+
+@contextlib.contextmanager
+def mysql(folder: Path, programs: Path) -> Iterator[int]:
+    """Run a MySQL server from the folder `programs`, and yield its port. Its root user needs no password."""
+    port = free_port()
+    command = [str(programs / "mysqld"), "--no-defaults", f"--user={getpass.getuser()}", f"--datadir={folder}/mysql"]
+    command += ["--innodb-redo-log-capacity=8M", "--innodb-flush-method=nosync", "--skip-log-bin"]
+    subprocess.run([*command, "--initialize-insecure"], check=True, capture_output=True)
+    options = [f"--port={port}", "--bind-address=127.0.0.1", f"--socket={folder}/mysql.sock", "--mysqlx=0"]
+    with running_server(folder, port, *command, *options, "--performance-schema=0"):
+        yield port
+
+
+@contextlib.contextmanager
+def pgbouncer(folder: Path, server_port: int) -> Iterator[int]:
+    """Run PgBouncer in transaction mode, and yield its port. All clients share one session of the server."""
+    port = free_port()
+    (folder / "pgbouncer.ini").write_text(
+        f"[databases]\npostgres = host=127.0.0.1 port={server_port} user=shop\n"
+        f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n"
+        "auth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n"
+    )
+    user = ["--user=nobody"] if os.getuid() == 0 else []  # PgBouncer refuses to run as root.
+    with running_server(folder, port, "pgbouncer", *user, "pgbouncer.ini"):
         yield port
 
 

@@ -20,6 +20,7 @@ from raftchaos.proxy.protocols.http2 import codec as http2
 from raftchaos.proxy.protocols.http_calls import http_call_name
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 from tests.support.protocols import amqp_wire
+from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING
 from tests.support.protocols.postgresql_wire import READY_FOR_QUERY, STARTUP_MESSAGE, postgresql_message
 from tests.support.proxy.engine_driver import EngineDriver, fault
 
@@ -137,8 +138,8 @@ CONVERSATIONS = [
         CallProtocol.MYSQL,
         "INSERT orders",
         [
-            (DOWNSTREAM, mysql_packet(b"\x0a10.11.0\0" + bytes(40))),
-            (UPSTREAM, mysql_packet(bytes(40), 1)),
+            (DOWNSTREAM, mysql_packet(MYSQL_GREETING)),
+            (UPSTREAM, mysql_packet(CLIENT_PROTOCOL_41.to_bytes(40, "little"), 1)),
             (DOWNSTREAM, mysql_packet(MYSQL_OK, 2)),
         ],
         [mysql_packet(b"\3insert into orders values ('secret')")] * 3,

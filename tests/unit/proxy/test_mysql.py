@@ -7,10 +7,11 @@ import random
 import pytest
 
 from raftchaos.errors import InvalidDocument
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.documents import resolve_experiment
-from tests.support.protocols.mysql_wire import mysql_connection, mysql_packet
-from tests.support.proxy.engine_driver import fault
+from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING, mysql_connection, mysql_packet
+from tests.support.proxy.engine_driver import EngineDriver, fault
 
 READ_ONLY = b"The MariaDB server is running with the --read-only option"
 
@@ -51,7 +52,7 @@ def test_each_statement_is_executed_or_refused(seed: int) -> None:
             if driver.sent[UPSTREAM][sent:]:
                 assert split_packets(driver.sent[UPSTREAM][sent:]) == [(0, command)]
                 is_prepared = command[0] == 0x16
-                response = b"\0" + prepared.to_bytes(4, "little") + bytes(7) if is_prepared else b"\0done " + text
+                response = b"\0" + prepared.to_bytes(4, "little") + bytes(7) if is_prepared else bytes(7)
                 driver.service(mysql_packet(1, response))
             [(sequence_id, payload)] = split_packets(driver.sent[DOWNSTREAM][received:])
             assert sequence_id == 1
@@ -70,6 +71,42 @@ def test_a_deadlock_undoes_the_transaction() -> None:
     assert split_packets(driver.sent[UPSTREAM][before:]) == [(0, b"\x03ROLLBACK")]
     driver.service(mysql_packet(1, bytes(7)))
     assert b"#40001Deadlock found" in split_packets(driver.sent[DOWNSTREAM])[-1][1]
+
+
+@pytest.mark.parametrize("attributes", [b"\0\1", b"\3\1\2\1\xfe\0\1a\xfe\0\1b\x08\0\1c\2id" + bytes(8)])
+def test_query_attributes_are_skipped_and_sent(attributes: bytes) -> None:
+    driver = mysql_connection(capabilities=1 << 27)
+    driver.set_faults(fault("mysql_error", error="deadlock"))
+    driver.client(mysql_packet(0, b"\3" + attributes + b"update a set b = 1"))
+    assert driver.sent[UPSTREAM].endswith(mysql_packet(0, b"\3\0\1ROLLBACK"))
+
+
+def test_an_unknown_capability_is_a_miss() -> None:
+    driver = mysql_connection("mysql_error", capabilities=1 << 29)
+    assert driver.faults[0].effect.report()[MissCause.UNKNOWN_BYTES] == 1
+
+
+@pytest.mark.parametrize("size", [1, 7, 100])
+def test_a_login_is_refused_after_fast_authentication(size: int) -> None:
+    driver = EngineDriver([fault("mysql_error", error="too_many_connections")])
+    driver.service(mysql_packet(0, MYSQL_GREETING))
+    driver.client(mysql_packet(1, CLIENT_PROTOCOL_41.to_bytes(4, "little") + b"shop"))
+    response = mysql_packet(2, b"\1\3") + mysql_packet(3, bytes(7))
+    for offset in range(0, len(response), size):
+        driver.service(response[offset : offset + size])
+    assert split_packets(driver.sent[DOWNSTREAM])[1:] == [(2, b"\1\3"), (3, b"\xff\x10\x04#08004Too many connections")]
+
+
+def test_pipelined_commands_get_their_responses_in_order() -> None:
+    driver = mysql_connection("mysql_error")
+    greeting_length = len(driver.sent[DOWNSTREAM])
+    driver.client(b"".join(mysql_packet(0, b"\3" + sql) for sql in (b"select 1", b"delete from a", b"select 2")))
+    eof = b"\xfe\0\0\2\0"
+    result = [(1, b"\1"), (2, b"\3def"), (3, eof), (4, b"\0"), (5, eof)]
+    driver.service(b"".join(mysql_packet(*packet) for packet in [(1, bytes(7)), *result] * 2))
+    packets = split_packets(driver.sent[DOWNSTREAM][greeting_length:])
+    assert packets[:5] == packets[6:] == result
+    assert READ_ONLY in packets[5][1]
 
 
 def test_encrypted_traffic_passes_unchanged() -> None:

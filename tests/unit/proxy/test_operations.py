@@ -133,8 +133,9 @@ def test_queries_of_postgresql_count_as_their_client_saw_them(seed: int) -> None
 
 
 def test_queries_of_mysql() -> None:
-    driver = mysql_connection("mysql_error")
-    for text, reply in ((b"select * from `orders`", b"\1"), (b"select * from lost", b"\xff"), (b"update a", b"")):
+    driver = mysql_connection()
+    driver.set_faults(fault("mysql_error", error="disk_full"))
+    for text, reply in ((b"select * from `orders`", bytes(7)), (b"select * from lost", b"\xff"), (b"update a", b"")):
         driver.client(mysql_packet(0, b"\3" + text))
         if reply:
             driver.service(mysql_packet(1, reply))

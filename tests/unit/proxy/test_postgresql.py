@@ -78,6 +78,25 @@ def test_an_idle_session_ends_on_an_injected_shutdown() -> None:
     assert driver.shut[DOWNSTREAM]
 
 
+@pytest.mark.parametrize("size", [1, 9, 1000])
+@pytest.mark.parametrize("is_fault_first", [False, True])
+def test_a_listening_session_ends_on_an_injected_shutdown(size: int, is_fault_first: bool) -> None:
+    """The fault starts after a notification or in the middle of it."""
+    notification = postgresql_message(b"A", bytes(4) + b"jobs\0\0")
+    driver = EngineDriver()
+    driver.client(STARTUP_MESSAGE)
+    driver.service(READY_FOR_QUERY + notification)
+    for offset in range(0, len(notification), size):
+        driver.service(notification[offset : offset + size])
+    driver.service(notification[:7])
+    if not is_fault_first:
+        driver.service(notification[7:])
+    driver.set_faults(fault("postgresql_error", error="admin_shutdown"))
+    if is_fault_first:
+        driver.service(notification[7:])
+    assert [kind for kind, _ in split_postgresql_messages(driver.sent[DOWNSTREAM])] == [b"Z", b"A", b"A", b"A", b"E"]
+
+
 def test_only_matching_statements_are_refused() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
@@ -99,7 +118,7 @@ def test_pending_errors_are_bounded_when_the_server_never_answers() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
-    driver.set_faults(fault("postgresql_error"))
+    driver.set_faults(fault("postgresql_error", error="disk_full"))
     driver.client(postgresql_message(b"Q", b"insert\0") * (limits.MAX_PIPELINED_REQUESTS + 5))
     assert driver.sent[UPSTREAM].count(b"raftchaos_fault") == limits.MAX_PIPELINED_REQUESTS
 
@@ -108,7 +127,7 @@ def test_a_comment_longer_than_the_parsed_prefix_is_not_taken_for_sql() -> None:
     driver = EngineDriver()
     driver.client(STARTUP_MESSAGE)
     driver.service(READY_FOR_QUERY)
-    driver.set_faults(fault("postgresql_error"))
+    driver.set_faults(fault("postgresql_error", error="disk_full"))
     driver.client(postgresql_message(b"Q", b"select 1 /* for update " + b"/* " * 2000 + b"*/\0"))
     assert b"raftchaos_fault" not in driver.sent[UPSTREAM]
 

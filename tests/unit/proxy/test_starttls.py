@@ -133,7 +133,7 @@ def test_arbitrary_bytes_cause_only_tls_errors(context: ssl.SSLContext, seed: in
 @pytest.mark.parametrize("fault_first", [True, False])
 def test_an_encrypted_connection_is_reported_as_a_shortfall(fault_first: bool) -> None:
     """This holds whether the fault starts before the connection or after it."""
-    postgresql_fault = fault("postgresql_error")
+    postgresql_fault = fault("postgresql_error", error="disk_full")
     redis_fault = fault("redis_error")
     encrypted = EngineDriver([postgresql_fault, redis_fault] * fault_first)
     plain = EngineDriver([postgresql_fault])

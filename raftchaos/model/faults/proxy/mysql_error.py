@@ -34,7 +34,8 @@ def _to_error_name(name_or_number: object) -> object:
 class MySqlErrorParameters(StatementFaultParameters):
     """Rejects statements with the given error, as a MySQL or MariaDB server would.
 
-    With the error `read_only`, queries for the variable `read_only` also report that the server is a read-only replica.
+    With the error `read_only`, transactions are read-only, so functions and procedures that write fail too. Queries for
+    the variables `read_only` and `super_read_only` report that the server is a replica.
 
     The proxy cannot read connections that use compression. Nor can it read TLS connections, unless it terminates TLS
     (`proxy add --tls`). Unreadable connections pass unchanged, and make the experiment's verdict inconclusive.

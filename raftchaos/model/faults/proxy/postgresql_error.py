@@ -48,8 +48,9 @@ PostgreSqlErrorName = Literal[
 class PostgreSqlErrorParameters(StatementFaultParameters):
     """Makes PostgreSQL reject statements. Transactions and pipelines fail as they do with any other error.
 
-    If the error is `read_only_sql_transaction`, queries for `in_hot_standby`, `transaction_read_only` and
-    `pg_is_in_recovery()` also report that the server is a replica.
+    If the error is `read_only_sql_transaction`, transactions are read-only, so functions and procedures that write fail
+    too. Queries for `in_hot_standby`, `transaction_read_only` and `pg_is_in_recovery()` report that the server is a
+    replica.
 
     The proxy cannot read TLS connections unless it terminates TLS (`proxy add --tls`). Unreadable connections pass
     unchanged, and make the experiment's verdict inconclusive.

@@ -1,4 +1,5 @@
 """The client/server protocol of MySQL and MariaDB.
 
-`filter` splits the client's stream into packets, tracks statements, and injects errors.
+`codec` splits the streams into packets and responses. `filter` tracks statements and injects errors. `read_only` makes
+transactions read-only.
 """

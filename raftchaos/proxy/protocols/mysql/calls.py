@@ -7,6 +7,7 @@ from typing import Final
 
 from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
+from raftchaos.proxy.protocols.mysql.codec import STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, ok_status, read_integer
 
 LOGIN: Final = CallDescription(CallProtocol.MYSQL, LOGIN_CALL, CallKind.HANDSHAKE, is_idempotent=True)
 SESSION_COMMANDS: Final = {
@@ -17,9 +18,6 @@ SESSION_COMMANDS: Final = {
 }
 """The calls other than statements, by the first byte of their command."""
 
-_SERVER_STATUS_IN_TRANS: Final = 0x1
-_SERVER_STATUS_AUTOCOMMIT: Final = 0x2
-_INTEGER_BYTES_BY_PREFIX: Final = {0xFC: 2, 0xFD: 3, 0xFE: 8}
 _MAX_ROWS: Final = 2**63 - 1
 _CLIENT_ATTRIBUTES: Final = (
     re.compile(rb"\x0c_client_name(.)", re.DOTALL),
@@ -36,23 +34,11 @@ def client_library(handshake_response: bytes) -> bytes:
 
 def changed_rows(call: CallDescription, ok_payload: bytes) -> int | None:
     """Return the number of affected rows in an OK packet, or None if the call does not write."""
-    rows, _ = _read_integer(ok_payload, 1)
+    rows, _ = read_integer(ok_payload, 1)
     return min(rows, _MAX_ROWS) if call.kind is CallKind.WRITE else None
 
 
 def is_in_transaction(ok_payload: bytes) -> bool:
     """Return whether the statement after this OK packet needs a COMMIT. Without autocommit, every statement does."""
-    _, offset = _read_integer(ok_payload, 1)  # The number of affected rows.
-    _, offset = _read_integer(ok_payload, offset)  # The last insert ID.
-    if offset >= len(ok_payload):
-        return False
-    status_flags = ok_payload[offset]
-    return bool(status_flags & _SERVER_STATUS_IN_TRANS) or not status_flags & _SERVER_STATUS_AUTOCOMMIT
-
-
-def _read_integer(payload: bytes, offset: int) -> tuple[int, int]:
-    """Return a length-encoded integer and the offset after it. Missing bytes count as 0."""
-    prefix = payload[offset] if offset < len(payload) else 0
-    size = _INTEGER_BYTES_BY_PREFIX.get(prefix, 0)
-    end = offset + 1 + size
-    return (int.from_bytes(payload[offset + 1 : end], "little") if size else prefix), end
+    status = ok_status(ok_payload)
+    return status is not None and (bool(status & STATUS_IN_TRANSACTION) or not status & STATUS_AUTOCOMMIT)

@@ -1,8 +1,8 @@
 """The protocol filter for MySQL and MariaDB, which tracks statements and injects ERR packets.
 
-Client and server take turns: each command gets one response. The filter can therefore answer any command with an error.
-It recognizes the start of a command by the packet's sequence ID, which is 0. See
-https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html.
+The filter recognizes the start of a command by the packet's sequence ID, which is 0. It splits the server's data into
+responses only during the login and under a fault. It can then replace a response, and hide those to the statements that
+it has added, even if the client sends several commands without waiting.
 
 UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O: they append
 instructions, such as "send these bytes", to the list `out`.
@@ -10,94 +10,73 @@ instructions, such as "send these bytes", to the list `out`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import ClassVar, Final, NamedTuple
 
+from raftchaos import limits
 from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode, Command
 from raftchaos.proxy.engine.pipeline import Pipeline
+from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.mysql import calls as mysql_calls
-from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment, RequestResponseFilter
+from raftchaos.proxy.protocols.mysql import codec
+from raftchaos.proxy.protocols.mysql.codec import ERR, HEADER_BYTES, OK, Packet, PacketReader, ResponseFormat
+from raftchaos.proxy.protocols.mysql.read_only import SET_READ_ONLY, ReadOnlyMode, may_hide_write
+from raftchaos.proxy.protocols.request_response import RequestResponseFilter
 from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
+from raftchaos.proxy.protocols.sql_statements import split_statements
 
-_MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a statement is read.
 _MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
-_HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.
 _MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
-
-# Capability flags
-_CLIENT_SSL = 0x800
-_CLIENT_COMPRESS = 0x20
-_CLIENT_ZSTD_COMPRESSION_ALGORITHM = 1 << 26
-
-# Commands
-_COM_QUERY = 0x03
-_COM_STMT_PREPARE = 0x16
-_COM_STMT_EXECUTE = 0x17
-_COM_STMT_CLOSE = 0x19
-
-# The first byte of a response's payload
-_OK: Final = b"\0"
-_ERR: Final = b"\xff"
-_AUTH_SWITCH: Final = b"\xfe"
-
-_ER_LOCK_DEADLOCK: Final = (1213).to_bytes(2, "little")
-_ROLLBACK_PACKET: Final = b"\x09\0\0\0\x03ROLLBACK"
+_LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
+_DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
+_READ_ONLY_TRANSACTION: Final = ERR + (1792).to_bytes(2, "little")
 
 
-class ClientPacket(NamedTuple):
-    """The start of a packet from the client."""
+class MySqlRequest(NamedTuple):
+    """The client activity that a toxic can answer with the payload of an ERR packet."""
 
-    sequence_id: int
-    """The sequence ID, which is 0 for the first packet of a command."""
-    payload: bytes
+    statement: str
+    """The start of the statement, or "" for a login."""
+    is_mariadb: bool
 
 
-class PacketReader:
-    """Splits a client's byte stream into packet fragments."""
+@dataclass(slots=True)
+class _Response:
+    """A response that the client or the filter is waiting for."""
 
-    __slots__ = ("buffer", "remaining_bytes")
-
-    def __init__(self) -> None:
-        self.buffer = b""
-        self.remaining_bytes = 0
-        """The number of bytes of the current packet that have not been yielded yet."""
-
-    def feed(self, data: bytes) -> Iterator[RequestFragment]:
-        data = self.buffer + data
-        self.buffer = b""
-        offset = 0
-        while offset < len(data):
-            start = offset
-            packet = None
-            if not self.remaining_bytes:
-                size = _HEADER_BYTES + int.from_bytes(data[offset : offset + 3], "little")
-                parsed_end = offset + min(size, _HEADER_BYTES + _MAX_PARSED_BYTES)
-                if len(data) < parsed_end:
-                    break
-                packet = ClientPacket(data[offset + 3], data[offset + _HEADER_BYTES : parsed_end])
-                self.remaining_bytes = size
-            consumed_bytes = min(self.remaining_bytes, len(data) - offset)
-            self.remaining_bytes -= consumed_bytes
-            offset += consumed_bytes
-            yield RequestFragment(data[start:offset], packet)
-        self.buffer = data[offset:]
+    parser: codec.ResponseParser | None
+    """The parser, or None if the server has not received the command."""
+    error: bytes | None = None
+    """The payload that the client receives instead of an OK packet."""
+    added_sql: bytes = b""
+    """The statement, if the filter has added it. The client does not receive its response."""
+    may_write: bool = False
+    """Whether the statement may write although its keywords do not say so."""
 
 
 class MySqlFilter(RequestResponseFilter):
     """Tracks the login, commands and prepared statements of one MySQL connection."""
 
     __slots__ = (
-        "_awaits_login_result",
+        "_capabilities",
+        "_greeting",
         "_handshake_response_seen",
+        "_hides_packet",
         "_latest_ok_packet",
         "_packet_reader",
         "_pending_prepare",
         "_prepared_statements",
-        "_replacement_response",
+        "_read_only_mode",
+        "_read_only_toxic",
+        "_relayed_bytes",
+        "_responses",
+        "_server_reader",
     )
 
     protocol: ClassVar[str] = "mysql"
@@ -106,16 +85,51 @@ class MySqlFilter(RequestResponseFilter):
     def __init__(self, pipeline: Pipeline) -> None:
         self._packet_reader = PacketReader()
         super().__init__(pipeline, self._packet_reader)
+        self._greeting = b""  # The server's first packet.
+        self._capabilities = 0
         self._handshake_response_seen = False
-        self._awaits_login_result = False
         self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
         self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
-        self._replacement_response: bytes | None = None  # Sent in place of the server's next response.
         self._latest_ok_packet = b""  # The start of its payload, which has the state of the transaction.
+        self._responses: deque[_Response] = deque()  # Empty while responses are not parsed.
+        self._server_reader = PacketReader()
+        self._relayed_bytes = 0  # The number of bytes in the buffer of `_server_reader` that the client already has.
+        self._hides_packet = False  # Whether the rest of the server's current packet is withheld.
+        self._read_only_toxic: Toxic | None = None
+        self._read_only_mode: ReadOnlyMode | None = None
 
     @property
     def has_pending_work(self) -> bool:
-        return super().has_pending_work or self._replacement_response is not None
+        # A login is also followed passively, so that it can be refused by a fault that starts in its course.
+        awaits_response = bool(self._responses) and not self._awaits_login_result
+        is_read_only = self._read_only_mode is not None and self._read_only_mode.is_set
+        return super().has_pending_work or awaits_response or is_read_only or bool(self.unsent_bytes(DOWNSTREAM))
+
+    @property
+    def _awaits_login_result(self) -> bool:
+        parser = self._responses[0].parser if len(self._responses) == 1 else None
+        return parser is not None and parser.format is ResponseFormat.LOGIN
+
+    @property
+    def _is_mariadb(self) -> bool:
+        return b"MariaDB" in self._greeting
+
+    def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        super().set_toxics(toxics, now, out)
+        self._read_only_toxic = next((toxic for toxic in self.toxics if toxic.read_only_effect is not None), None)
+
+    def is_full(self, direction: int) -> bool:
+        return direction == UPSTREAM and len(self._responses) > limits.MAX_PIPELINED_REQUESTS
+
+    def unsent_bytes(self, direction: int) -> bytes:
+        if direction == DOWNSTREAM:
+            return self._server_reader.buffer[self._relayed_bytes :]
+        return super().unsent_bytes(direction)
+
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Relay the start of a command, unless the access mode may have to be restored ahead of it."""
+        if self._read_only_mode is None or not self.has_pending_work:
+            super().flush_partial(direction, now, out)
 
     def skippable_bytes(self, direction: int) -> int:
         """Return how many bytes may bypass the filter: the rest of the client's packet, except its last byte."""
@@ -124,24 +138,38 @@ class MySqlFilter(RequestResponseFilter):
     def on_skipped(self, direction: int, count: int) -> None:
         self._packet_reader.remaining_bytes -= count
 
+    # ---- Tracking
+
     def parse_passively(self, direction: int, data: bytes) -> None:
         if direction == UPSTREAM:
             reader = self._packet_reader
-            size = len(data) - _HEADER_BYTES
+            size = len(data) - HEADER_BYTES
             # Most reads are exactly one short COM_QUERY, which does not need the packet reader.
-            is_single_query = size < _MAX_PARSED_BYTES and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
-            if is_single_query and self._handshake_response_seen and not (reader.remaining_bytes or reader.buffer):
-                self.command_timer.on_request(statement_name(data[5:], mysql=True))
+            is_query = size < codec.MAX_PARSED_BYTES and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
+            if is_query and self._handshake_response_seen and not (reader.remaining_bytes or reader.buffer):
+                sql = codec.query_text(data[HEADER_BYTES:], self._capabilities)
+                self.command_timer.on_request(statement_name(sql, mysql=True))
             else:
                 self.observe_requests(data)
-            return
+        elif not self._handshake_response_seen:
+            self._greeting = (self._greeting + data)[: codec.MAX_PARSED_BYTES]
+        else:
+            self._track_response(data)
+            if self._responses:
+                for fragment in self._server_reader.feed(data):
+                    parser = self._responses[0].parser if self._responses else None
+                    if parser is not None and fragment.request and parser.is_last(fragment.request.payload):
+                        self._responses.popleft()
+                self._relayed_bytes = len(self._server_reader.buffer)
+
+    def _track_response(self, data: bytes) -> None:
+        """Record data for the client, which may be the start of a response."""
         # `data[4:5]` is the first byte of the payload, after the packet header.
-        self._awaits_login_result = self._awaits_login_result and data[4:5] != _OK
-        if data[4:5] == _OK and self._pending_prepare is None:
-            self._latest_ok_packet = data[_HEADER_BYTES:_MAX_OK_PREFIX_BYTES]
+        if data[4:5] == OK and self._pending_prepare is None:
+            self._latest_ok_packet = data[HEADER_BYTES:_MAX_OK_PREFIX_BYTES]
         if self.command_timer.pending_requests:
             # Rows are not parsed, so a command is timed until the first byte of its response.
-            self.command_timer.on_response(failed=self._replacement_response is not None or data[4:5] == _ERR)
+            self.command_timer.on_response(failed=data[4:5] == ERR)
         if self._pending_prepare is not None:
             self._on_prepare_response(data)
 
@@ -157,52 +185,48 @@ class MySqlFilter(RequestResponseFilter):
             if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
                 del self._prepared_statements[next(iter(self._prepared_statements))]
 
-    def on_request_forwarded(self, request: ClientPacket) -> None:
+    def on_request_forwarded(self, request: Packet) -> None:
         if not self._handshake_response_seen:
             self._handshake_response_seen = True
-            capability_flags = int.from_bytes(request.payload[:4], "little")
-            unsupported_flags = capability_flags & (_CLIENT_SSL | _CLIENT_COMPRESS | _CLIENT_ZSTD_COMPRESSION_ALGORITHM)
-            if unsupported_flags:
-                # The argument names the counter of connections that cannot be parsed for this reason.
-                raise ProtocolError(MissCause.TLS if unsupported_flags & _CLIENT_SSL else MissCause.COMPRESSION)
-            self._awaits_login_result = True
+            self._capabilities = codec.negotiate_capabilities(self._greeting[HEADER_BYTES:], request.payload)
+            self._responses.append(_Response(codec.ResponseParser(ResponseFormat.LOGIN, self._capabilities)))
             self.calls.client_library = mysql_calls.client_library(request.payload)
-        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_CLOSE]):
+        elif request.sequence_id == 0 and request.payload[:1] == codec.COM_STMT_CLOSE:
             self._prepared_statements.pop(request.payload[1:5], None)
-        elif request.sequence_id == 0 and request.payload[:1] == bytes([_COM_STMT_PREPARE]):
-            self._pending_prepare = request.payload[1:]
+        elif request.sequence_id == 0 and request.payload[:1] == codec.COM_STMT_PREPARE:
+            self._pending_prepare = self._prepared_statements[_LATEST_STATEMENT_ID] = request.payload[1:]
         elif sql := self._executed_sql(request):
             self.command_timer.on_request(statement_name(sql, mysql=True))
 
-    def _executed_sql(self, request: ClientPacket) -> bytes:
-        """Return the start of the SQL text that the packet executes.
-
-        Return b"" if the packet executes no statement, or a prepared statement whose text is unknown.
-        """
-        if request.sequence_id or not self._handshake_response_seen or not request.payload:
+    def _executed_sql(self, request: Packet) -> bytes:
+        """Return the start of the SQL text that the packet executes, or b"" if there is none or it is unknown."""
+        command = request.payload[:1]
+        if request.sequence_id or not self._handshake_response_seen:
             return b""
-        if request.payload[0] == _COM_STMT_EXECUTE:
+        if command in codec.EXECUTE_COMMANDS:
             return self._prepared_statements.get(request.payload[1:5], b"")
-        return request.payload[1:] if request.payload[0] == _COM_QUERY else b""
+        return codec.query_text(request.payload, self._capabilities) if command == codec.COM_QUERY else b""
+
+    # ---- Calls
 
     def start_reporting_calls(self) -> None:
         """Do nothing, because client and server take turns: a response always belongs to the latest command."""
 
-    def report_request(self, request: ClientPacket, data: bytes, now: float) -> None:
-        command = request.payload[0] if request.payload else None
-        content = data[_HEADER_BYTES:]
+    def report_request(self, request: Packet, data: bytes, now: float) -> None:
+        command = request.payload[:1]
+        content = data[HEADER_BYTES:]
         if not self._handshake_response_seen:
             description = mysql_calls.LOGIN
-        elif request.sequence_id:  # The packet continues a login or a long command.
+        elif request.sequence_id:  # The packet continues a login, or is part of a file.
             return
-        elif command in (_COM_QUERY, _COM_STMT_EXECUTE):
+        elif command == codec.COM_QUERY or command in codec.EXECUTE_COMMANDS:
             sql = self._executed_sql(request)
             in_transaction = mysql_calls.is_in_transaction(self._latest_ok_packet)
             description = describe_statement(CallProtocol.MYSQL, sql or None, in_transaction=in_transaction)
-            if command == _COM_STMT_EXECUTE:  # The statement's ID differs between connections, unlike its text.
+            if command != codec.COM_QUERY:  # The statement's ID differs between connections, unlike its text.
                 content = sql + content[5:]
-        elif command in mysql_calls.SESSION_COMMANDS:
-            description = mysql_calls.SESSION_COMMANDS[command]
+        elif command and command[0] in mysql_calls.SESSION_COMMANDS:
+            description = mysql_calls.SESSION_COMMANDS[command[0]]
         else:
             self.calls.current = [None, None]
             return
@@ -211,56 +235,153 @@ class MySqlFilter(RequestResponseFilter):
     def _complete_call(self, response: bytes, now: float) -> None:
         """Complete the current call at the first bytes of its response, because rows are not parsed."""
         call = self.calls.current[DOWNSTREAM]
-        if call is None:
+        if call is None or self._awaits_login_result:
             return
-        if self._awaits_login_result and response[4:5] == _AUTH_SWITCH:
-            return
-        if response[4:5] == _OK and not call.is_reply_complete:
-            call.rows_changed = mysql_calls.changed_rows(call.description, response[_HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
-        self.calls.complete(call, now, failed=response[4:5] == _ERR)
+        if response[4:5] == OK and not call.is_reply_complete:
+            call.rows_changed = mysql_calls.changed_rows(call.description, response[HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
+        self.calls.complete(call, now, failed=response[4:5] == ERR)
 
-    def intercept_request(self, request: ClientPacket, now: float, out: list[Command]) -> bytes | None:
+    # ---- Fault injection
+
+    def intercept_request(self, request: Packet, now: float, out: list[Command]) -> bytes | None:
+        command = request.payload[:1]
+        expected_format = codec.response_format(command)
+        if request.sequence_id or not self._handshake_response_seen or expected_format is None:
+            return None
+        if not (self.toxics or self.has_pending_work):
+            return None
         sql = self._executed_sql(request)
-        statement = sql.decode(errors="replace")
+        query = MySqlRequest(sql.decode(errors="replace"), self._is_mariadb)
+        response = _Response(codec.ResponseParser(expected_format, self._capabilities))
+        if not self._responses and (self.command_timer.pending_requests or self._pending_prepare is not None):
+            # The client has pipelined this command behind one from before the fault, whose response is not parsed.
+            if self._read_only_toxic is not None and self._read_only_toxic.read_only_effect is not None:
+                self._read_only_toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
+            return None
         # A fault can replace a query about the server's state, such as `read_only`, with SQL that returns a fake
         # result.
-        if (
-            request.payload[:1] == bytes([_COM_QUERY])
-            and sql
-            and (replacement_sql := self.injected_state(statement)) is not None
-        ):
+        if command == codec.COM_QUERY and sql and (replacement_sql := self.injected_state(query)) is not None:
             self.on_request_forwarded(request)
-            return (1 + len(replacement_sql)).to_bytes(3, "little") + bytes([0, _COM_QUERY]) + bytes(replacement_sql)
-        if not sql or (error := self.injected_error(statement)) is None:
+            self._responses.append(response)
+            return codec.encode_query(replacement_sql, self._capabilities)
+        response.error = self.injected_error(query) if sql else None
+        if response.error is None:
+            self._set_access_mode(request, sql, response, now, out)
+            self._responses.append(response)
             return None
-        self.command_timer.on_request(statement_name(sql, mysql=True))
-        # Bytes 5 and 6 of an ERR packet are its error code.
-        if error[5:7] == _ER_LOCK_DEADLOCK or statement_name(sql, mysql=True) == "commit":
-            # A real deadlock or failed COMMIT rolls back the transaction. Send ROLLBACK to the server, and replace its
-            # response with the error.
-            self._replacement_response = error
-            return _ROLLBACK_PACKET
-        self.command_timer.on_response(failed=True)
-        self.pipeline.emit(DOWNSTREAM, None, error, now, out)
-        self._complete_call(error, now)
+        name = statement_name(sql, mysql=True)
+        self.command_timer.on_request(name)
+        self._responses.append(response)
+        if response.error.startswith(_DEADLOCK) or name == "commit":
+            # A real deadlock or failed COMMIT rolls back the transaction.
+            return codec.encode_query(b"ROLLBACK", self._capabilities)
+        response.parser = None
+        self._deliver(self._take_local_errors(), now, out)
         return b""
 
+    def _set_access_mode(
+        self, request: Packet, sql: bytes, response: _Response, now: float, out: list[Command]
+    ) -> None:
+        """Send the statements that make the command read-only, or that undo this after the fault."""
+        is_active = self._read_only_toxic is not None
+        if is_active and self._read_only_mode is None:
+            self._read_only_mode = ReadOnlyMode(is_mariadb=self._is_mariadb)
+        mode = self._read_only_mode
+        if mode is None:
+            return
+        texts = None
+        if request.payload[:1] in (codec.COM_QUERY, *codec.EXECUTE_COMMANDS):
+            texts = [statement.text for statement in split_statements(sql, mysql=True)]
+            if len(request.payload) == codec.MAX_PARSED_BYTES and request.payload[:1] == codec.COM_QUERY:
+                texts.append("")  # More statements may follow in the part that is not read.
+            response.may_write = may_hide_write(texts)
+        for added_sql in mode.before_command(sql, texts, is_active=is_active):
+            parser = codec.ResponseParser(ResponseFormat.RESULTS, self._capabilities)
+            self._responses.append(_Response(parser, added_sql=added_sql))
+            self.pipeline.emit(UPSTREAM, None, codec.encode_query(added_sql, self._capabilities), now, out)
+        if not (is_active or mode.is_set or any(earlier.added_sql == SET_READ_ONLY for earlier in self._responses)):
+            self._read_only_mode = None
+
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        reader = self._server_reader
+        if not self._handshake_response_seen:
+            self.parse_passively(DOWNSTREAM, data)
+            self.pipeline.emit(DOWNSTREAM, None, data, now, out)
+            return
+        if not (self._responses or reader.buffer or reader.remaining_bytes):
+            self._deliver(data, now, out)
+            return
+        pieces = []
+        for fragment in reader.feed(data):
+            already_sent = min(self._relayed_bytes, len(fragment.data))
+            self._relayed_bytes -= already_sent
+            pending_count = len(self._responses)
+            if fragment.request is not None:
+                replacement = self._on_server_packet(fragment.request, can_replace=not already_sent)
+                self._hides_packet = replacement is not None
+                pieces.append(replacement or b"")
+            if not self._hides_packet:
+                pieces.append(fragment.data[already_sent:])
+            if len(self._responses) < pending_count:
+                self._deliver(b"".join(pieces), now, out)
+                pieces = []
+            if not reader.remaining_bytes:
+                pieces.append(self._take_local_errors())
+        self._deliver(b"".join(pieces), now, out)
+
+    def _on_server_packet(self, packet: Packet, *, can_replace: bool) -> bytes | None:
+        """Return what the client receives instead of a packet, or None if it receives the packet."""
+        if not self._responses or (parser := self._responses[0].parser) is None:
+            return None
+        response = self._responses[0]
+        if not parser.is_last(packet.payload):
+            return b"" if response.added_sql else None
+        self._responses.popleft()
+        failed = packet.payload[:1] == ERR
+        # If ROLLBACK has failed, the client must not be told that its transaction is gone.
+        error = None if failed else response.error
+        if self._read_only_mode is not None:
+            error = self._track_access_mode(self._read_only_mode, response, parser.status, packet.payload) or error
+        if response.added_sql:
+            return b""
         # To reject a login, wait until the server accepts it and then replace its OK packet. Interrupting the login
-        # earlier could get the proxy's host blocked, because servers block hosts that abort too many logins. The empty
-        # statement stands for the login.
-        if self._awaits_login_result and data[4:5] == _OK and (error := self.injected_error("")) is not None:
-            self._replacement_response = error[:3] + data[3:4] + error[4:]  # Keep the server's sequence ID.
-            self.close_mode = CloseMode.CLOSE
-        self.parse_passively(DOWNSTREAM, data)
-        replacement = self._replacement_response
-        self._replacement_response = None
-        response = data if replacement is None else replacement
-        self.forward(DOWNSTREAM, response, now, out, length=len(data))
-        self._complete_call(response, now)
+        # earlier could get the proxy's host blocked, because servers block hosts that abort too many logins.
+        if parser.format is ResponseFormat.LOGIN and not failed and can_replace:
+            error = self.injected_error(MySqlRequest("", self._is_mariadb))
+            self.close_mode = None if error is None else CloseMode.CLOSE
+        return None if error is None else codec.encode_packet(packet.sequence_id, error)
 
+    def _track_access_mode(
+        self, mode: ReadOnlyMode, response: _Response, status: int | None, last_payload: bytes
+    ) -> bytes | None:
+        """Record the end of a response, and return a replica's error if the server has refused to write."""
+        toxic = self._read_only_toxic
+        effect = None if toxic is None else toxic.read_only_effect
+        failed = last_payload[:1] == ERR
+        if response.added_sql == SET_READ_ONLY:
+            mode.on_set_response(failed=failed)
+        if effect is not None and response.may_write and mode.is_writable and not failed:
+            effect.add(MissCause.POSSIBLE_WRITE)
+        if last_payload.startswith(_DEADLOCK):
+            status = 0
+        if status is not None:
+            mode.on_status(status)
+        if not last_payload.startswith(_READ_ONLY_TRANSACTION):
+            return None
+        if toxic is not None and effect is not None:
+            effect.add_affected("statements")
+            self.calls.mark_affected(self.calls.current[DOWNSTREAM], toxic)
+        return codec.read_only_error(is_mariadb=self._is_mariadb)
 
-def error_packet(error_code: int, sql_state: str, message: str) -> bytes:
-    """Return an ERR packet. Its sequence ID is 1, the ID of the first packet of a response."""
-    body = _ERR + error_code.to_bytes(2, "little") + f"#{sql_state}{message}".encode()
-    return len(body).to_bytes(3, "little") + b"\1" + body
+    def _take_local_errors(self) -> bytes:
+        """Return the errors for the commands that the server never received, once it is their turn."""
+        packets = b""
+        while self._responses and self._responses[0].parser is None and not self._server_reader.remaining_bytes:
+            packets += codec.encode_packet(1, self._responses.popleft().error or b"")
+        return packets
+
+    def _deliver(self, data: bytes, now: float, out: list[Command]) -> None:
+        if data:
+            self._track_response(data)
+            self.pipeline.emit(DOWNSTREAM, None, data, now, out)
+            self._complete_call(data, now)

@@ -17,6 +17,7 @@ from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFra
 
 _MAX_PARSED_BYTES: Final = 4 * 1024
 """The number of leading bytes of a message that are parsed, enough for the start of a statement."""
+_MAX_WHOLE_QUERY_BYTES: Final = 256 * 1024
 _MAX_MESSAGE_BYTES: Final = 1 << 30
 _MAX_BUFFERED_ERROR_BYTES: Final = 64 * 1024
 _FRONTEND_TYPES: Final = b"BCDEFHPQSXcdfp"
@@ -37,15 +38,19 @@ class FrontendMessage(NamedTuple):
     """The type byte. It is b"" for the messages that open a connection, because they have no type byte."""
     body: bytes
     """The start of the body. It may be empty for types whose body is not needed."""
+    whole_query: bytes | None = None
+    """The whole text of a Query, if the reader was asked to keep it and it is not too long."""
 
 
 class FrontendReader:
     """Splits a client's byte stream into message fragments."""
 
-    __slots__ = ("_awaits_startup", "buffer", "remaining_bytes")
+    __slots__ = ("_awaits_startup", "buffer", "keeps_whole_queries", "remaining_bytes")
 
     def __init__(self) -> None:
         self._awaits_startup = True
+        self.keeps_whole_queries = False
+        """Whether `feed` waits for the end of a Query, and sets `FrontendMessage.whole_query`."""
         self.buffer = b""
         """The incomplete start of a message."""
         self.remaining_bytes = 0
@@ -90,9 +95,11 @@ class FrontendReader:
                 needed_bytes = (
                     min(size, header_size + _MAX_PARSED_BYTES) if kind in _TYPES_WITH_PARSED_BODY else header_size
                 )
-                if not size or len(data) < offset + needed_bytes:
+                is_kept = self.keeps_whole_queries and kind == b"Q" and size <= _MAX_WHOLE_QUERY_BYTES
+                if not size or len(data) < offset + (size if is_kept else needed_bytes):
                     break
-                message = FrontendMessage(kind, data[offset + header_size : offset + needed_bytes])
+                whole_query = data[offset + header_size : offset + size - 1] if is_kept else None
+                message = FrontendMessage(kind, data[offset + header_size : offset + needed_bytes], whole_query)
                 self._awaits_startup = self._awaits_startup and not is_startup_message(message)
                 self.remaining_bytes = size
             consumed_bytes = min(self.remaining_bytes, len(data) - offset)
@@ -168,17 +175,17 @@ def is_startup_message(message: FrontendMessage) -> bool:
 
 def encode_error_response(severity: str, code: str, message: str) -> bytes:
     """Return an ErrorResponse with the SQLSTATE `code`."""
-    return _encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
+    return encode_message(b"E", f"S{severity}\0V{severity}\0C{code}\0M{message}\0\0".encode())
 
 
 def encode_parameter_status(name: bytes, value: bytes) -> bytes:
     """Return a ParameterStatus message."""
-    return _encode_message(b"S", name + b"\0" + value + b"\0")
+    return encode_message(b"S", name + b"\0" + value + b"\0")
 
 
 def encode_parse(parameter_types: bytes, sql: bytes) -> bytes:
     """Return a Parse message for the unnamed statement. `parameter_types` must already be encoded."""
-    return _encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
+    return encode_message(b"P", b"\0" + sql + b"\0" + parameter_types)
 
 
 def has_complete_body(message: FrontendMessage) -> bool:
@@ -188,19 +195,31 @@ def has_complete_body(message: FrontendMessage) -> bool:
 
 def encode_query(sql: bytes) -> bytes:
     """Return a Query message."""
-    return _encode_message(b"Q", sql + b"\0")
+    return encode_message(b"Q", sql + b"\0")
 
 
 def encode_bind(portal: bytes, statement: bytes) -> bytes:
     """Return a Bind message for a prepared statement without parameters."""
     zero_counts = bytes(6)  # No parameter formats, no parameters and no result formats
-    return _encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
+    return encode_message(b"B", portal + b"\0" + statement + b"\0" + zero_counts)
 
 
 def encode_execute(portal: bytes) -> bytes:
     """Return an Execute message that asks for all rows."""
-    return _encode_message(b"E", portal + b"\0" + bytes(4))
+    return encode_message(b"E", portal + b"\0" + bytes(4))
 
 
-def _encode_message(kind: bytes, body: bytes) -> bytes:
+def encode_named_execution(name: bytes, sql: bytes) -> bytes:
+    """Return Close, Parse, Bind, Execute and two more Close messages, which run a statement and leave nothing of it.
+
+    The first Close removes what an earlier execution has left if it was canceled.
+    """
+    close_statement = encode_message(b"C", b"S" + name + b"\0")
+    parse = encode_message(b"P", name + b"\0" + sql + b"\0" + bytes(2))
+    close_portal = encode_message(b"C", b"P" + name + b"\0")
+    return close_statement + parse + encode_bind(name, name) + encode_execute(name) + close_portal + close_statement
+
+
+def encode_message(kind: bytes, body: bytes) -> bytes:
+    """Return a message with this type byte and body."""
     return kind + (_LENGTH_BYTES + len(body)).to_bytes(_LENGTH_BYTES, "big") + body

@@ -3,7 +3,8 @@
 To fail a statement, the filter replaces it with an invalid one that contains a unique *marker*. The server quotes the
 marker in its ErrorResponse, and the filter replaces that response with the fault's error. Because the statement really
 fails, the server itself aborts the transaction, skips the rest of a pipeline and reports the correct transaction
-status. See https://www.postgresql.org/docs/current/protocol-flow.html.
+status. See https://www.postgresql.org/docs/current/protocol-flow.html. To imitate a standby, the filter lets the
+server decide which statements write, as `raftchaos.proxy.protocols.postgres.read_only` describes.
 
 A *toxic* is the state and behavior of one fault on one connection. The *frontend* is the client, and the *backend* is
 the server. UPSTREAM is the direction from the client to the server, and DOWNSTREAM the opposite. Methods do no I/O:
@@ -26,6 +27,7 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.postgres import codec as postgres_codec
 from raftchaos.proxy.protocols.postgres.calls import PostgresCalls
 from raftchaos.proxy.protocols.postgres.codec import BackendReader, FrontendMessage, FrontendReader
+from raftchaos.proxy.protocols.postgres.read_only import ReadOnlyMode
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestResponseFilter
 from raftchaos.proxy.protocols.sql_names import statement_name
 
@@ -34,6 +36,9 @@ _MARKER: Final = re.compile(rb"raftchaos_fault_(\d+)(_commit)?")
 _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
 _PARSE_AND_BIND_COMPLETE: Final = b"1\0\0\0\x042\0\0\0\x04"
 _APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
+_READ_ONLY_SQLSTATE: Final = b"\0C25006\0"
+_READY_THEN_ASYNCHRONOUS: Final = re.compile(rb"Z\0\0\0\x05[ITE](?=[ANS]\0\0)")
+"""ReadyForQuery, followed by a notification, a notice or a ParameterStatus."""
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
 _ERROR_SEVERITY: Final = b"\0VERROR\0C"
 _OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1
@@ -63,13 +68,18 @@ class PostgresFilter(RequestResponseFilter):
         "_encryption_requested",
         "_errors_by_marker",
         "_frontend_reader",
+        "_idle_reader",
         "_marker_count",
         "_prepared_statements",
+        "_read_only_mode",
+        "_read_only_toxic",
         "_reported_calls",
         "_reported_standby",
         "_response_failed",
         "_server_tail",
         "_skipping_until_sync",
+        "_transaction_status",
+        "_unasked_toxics",
     )
 
     protocol: ClassVar[str] = "postgresql"
@@ -80,6 +90,12 @@ class PostgresFilter(RequestResponseFilter):
         super().__init__(pipeline, self._frontend_reader)
         self._backend_reader: BackendReader | None = None  # None while the server's messages are not parsed.
         self._server_tail = b""  # The last few bytes from the server.
+        # Follows what the server sends while no ReadyForQuery is outstanding, such as notifications.
+        self._idle_reader: BackendReader | None = None
+        self._transaction_status = b"I"  # The status in the ReadyForQuery before the data of `_idle_reader`.
+        self._unasked_toxics: list[Toxic] = []  # The new toxics that have had no chance yet to end the session.
+        self._read_only_toxic: Toxic | None = None
+        self._read_only_mode: ReadOnlyMode | None = None
         self._encryption_requested = False  # If set, the server's next byte accepts or declines encryption.
         # Maps the name of each prepared statement to its SQL text and its operation name, which is its label in the
         # statistics. The least recently used statement comes first.
@@ -99,24 +115,47 @@ class PostgresFilter(RequestResponseFilter):
 
     @property
     def has_pending_work(self) -> bool:
-        return super().has_pending_work or bool(self._errors_by_marker) or self._reported_standby
+        is_imitating = self._reported_standby or self._read_only_mode is not None
+        return super().has_pending_work or bool(self._errors_by_marker) or is_imitating
+
+    def is_full(self, direction: int) -> bool:
+        return direction == UPSTREAM and self._read_only_mode is not None and self._read_only_mode.is_full
+
+    def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
+        """Relay the start of a message, unless the access mode may have to be restored ahead of it."""
+        if self._read_only_mode is None:
+            super().flush_partial(direction, now, out)
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
         """Replace the active toxics. If the session is idle, a new toxic can send it an error immediately."""
         previous_toxics = self.toxics
         super().set_toxics(toxics, now, out)
-        if not self.toxics:
-            if not (self._errors_by_marker or self._reported_standby):
-                self._set_backend_parsing(now, out, enabled=False)
-        elif self._backend_reader is None and self._server_is_ready:
-            self._set_backend_parsing(now, out, enabled=True)
-        for toxic in self.toxics:
-            if (
-                toxic not in previous_toxics
-                and self._server_is_ready
-                and (error := toxic.refuse(PostgresRequest("", is_idle=True))) is not None
-            ):
-                self._send_error(error, now, out)
+        if not (self.toxics or self._errors_by_marker or self._reported_standby):
+            self._set_backend_parsing(now, out, enabled=False)
+        self._unasked_toxics = [
+            toxic for toxic in self.toxics if toxic not in previous_toxics or toxic in self._unasked_toxics
+        ]
+        self._read_only_toxic = next((toxic for toxic in self.toxics if toxic.read_only_effect is not None), None)
+        self._apply_toxics(now, out)
+
+    def _apply_toxics(self, now: float, out: list[Command]) -> None:
+        """Start what has to wait for the end of a message from the server, and stop what is no longer needed."""
+        toxic = self._read_only_toxic
+        mode = self._read_only_mode
+        is_ready = self._server_is_ready
+        if self.toxics and (is_ready or (self._idle_reader is not None and self._idle_reader.at_message_boundary)):
+            self._backend_reader = self._backend_reader or BackendReader()
+            if toxic is not None and mode is None:
+                mode = ReadOnlyMode(self._server_tail[-1:] if is_ready else self._transaction_status)
+            while self._unasked_toxics:
+                if (error := self._unasked_toxics.pop().refuse(PostgresRequest("", is_idle=True))) is not None:
+                    self._send_error(error, now, out)
+        if mode is not None:
+            mode.effect = None if toxic is None else toxic.read_only_effect
+            self._read_only_mode = None if mode.is_finished else mode
+            self._frontend_reader.keeps_whole_queries = toxic is not None
+            if not (self.toxics or self.calls.is_active):
+                self.flush_partial(UPSTREAM, now, out)
 
     def skippable_bytes(self, direction: int) -> int:
         """Return how many bytes may bypass the filter: the rest of the client's message, except its last byte."""
@@ -171,6 +210,36 @@ class PostgresFilter(RequestResponseFilter):
             if data[:1] in (b"S", b"G"):
                 # The argument names the counter of connections that are encrypted.
                 raise ProtocolError(MissCause.TLS)
+        if not self.command_timer.pending_requests:
+            self._track_idle_data(data)
+            return
+        self._idle_reader = None
+        is_only_request = len(self.command_timer.pending_requests) == 1
+        self._track_ready_messages(data)
+        may_hide_ready = is_only_request and self.command_timer.pending_requests
+        if may_hide_ready and (ready := _READY_THEN_ASYNCHRONOUS.search(data[-_ERROR_SEARCH_BYTES:])):
+            self._on_ready_before_other_messages(ready[0], ready.string[ready.end() :])
+
+    def _on_ready_before_other_messages(self, ready: bytes, messages: bytes) -> None:
+        """Complete the last response, whose ReadyForQuery was not the end of the data."""
+        self._server_tail = ready
+        self._track_idle_data(messages)
+        if self._idle_reader is not None:
+            self._on_response_complete(failed=False)
+
+    def _track_idle_data(self, data: bytes) -> None:
+        if self._server_is_ready:
+            self._transaction_status = self._server_tail[-1:]
+            self._idle_reader = BackendReader()
+        self._server_tail = (self._server_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
+        if self._idle_reader is not None:
+            try:
+                for _ in self._idle_reader.feed(data):
+                    pass
+            except ProtocolError:  # What looked like ReadyForQuery was part of a row. Wait for the next one.
+                self._idle_reader = None
+
+    def _track_ready_messages(self, data: bytes) -> None:
         previous_tail = self._server_tail
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
         if len(self.command_timer.pending_requests) > 1:  # In a pipeline, responses can end anywhere in the data.
@@ -182,6 +251,9 @@ class PostgresFilter(RequestResponseFilter):
             for response in responses:
                 self._on_response_complete(failed=_ERROR_SEVERITY in response)
             self._response_failed = self._response_failed or _ERROR_SEVERITY in remainder
+            if responses and len(remainder) > 1 and not self.command_timer.pending_requests:
+                self._server_tail = postgres_codec.READY_FOR_QUERY_HEADER + remainder[:1]
+                self._track_idle_data(remainder[1:])
             return
         self._response_failed = self._response_failed or _ERROR_SEVERITY in previous_tail + data[-_ERROR_SEARCH_BYTES:]
         if self._server_is_ready:
@@ -193,7 +265,7 @@ class PostgresFilter(RequestResponseFilter):
 
     def on_request_forwarded(self, request: FrontendMessage) -> None:
         if request.kind:
-            self._track_message(*request)
+            self._track_message(request.kind, request.body)
         elif postgres_codec.is_startup_message(request):
             self.command_timer.on_request(_CONNECT_OPERATION)
             if application_name := _APPLICATION_NAME.search(request.body):
@@ -233,6 +305,33 @@ class PostgresFilter(RequestResponseFilter):
     # ---- Fault injection
 
     def intercept_request(self, request: FrontendMessage, now: float, out: list[Command]) -> bytes | None:
+        mode = self._read_only_mode
+        if mode is None:
+            replacement = self._replace_request(request, now, out)
+            toxic = self._read_only_toxic
+            if toxic and toxic.read_only_effect and replacement is None and request.kind in (b"Q", b"B"):
+                # The client has pipelined this statement behind a response that began before the fault.
+                toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
+            return replacement
+        mode.expect_earlier_responses(len(self.command_timer.pending_requests))
+        sql = None
+        if request.kind == b"B":
+            prepared_name = request.body.partition(b"\0")[2].partition(b"\0")[0]
+            sql, _ = self._prepared_statements.get(prepared_name, (None, ""))
+        self.pipeline.emit(UPSTREAM, None, mode.before_message(request.kind, sql), now, out)
+        replacement = self._replace_request(request, now, out)
+        if request.kind != b"Q":
+            return replacement
+        if replacement is not None:
+            return postgres_codec.encode_query(mode.rewrite_query(replacement[postgres_codec.HEADER_BYTES : -1]))
+        if request.whole_query is None:
+            self.pipeline.emit(UPSTREAM, None, mode.before_long_query(), now, out)
+            return None
+        self._track_message(request.kind, request.body)
+        return postgres_codec.encode_query(mode.rewrite_query(request.whole_query))
+
+    def _replace_request(self, request: FrontendMessage, now: float, out: list[Command]) -> bytes | None:
+        """Return what the server receives instead of a refused request or a state query, or None."""
         portal = b""
         self._skipping_until_sync = self._skipping_until_sync and request.kind not in (b"S", b"Q")
         if postgres_codec.is_startup_message(request):
@@ -241,11 +340,12 @@ class PostgresFilter(RequestResponseFilter):
                 self.command_timer.on_response(failed=True)
                 self._send_error(error, now, out)
                 return b""
+            self._unasked_toxics = []  # The session is newer than these toxics.
             if self.toxics and self._backend_reader is None:
                 self._backend_reader = BackendReader()  # The server has not sent any message yet.
             return None
         if (replacement := self._rewrite_state_query(request)) is not None:
-            self._track_message(*request)
+            self._track_message(request.kind, request.body)
             return replacement
         if request.kind == b"Q":
             sql = request.body.partition(b"\0")[0]
@@ -266,7 +366,7 @@ class PostgresFilter(RequestResponseFilter):
         ):
             return None
         self._skipping_until_sync = request.kind == b"B"
-        self._track_message(*request)
+        self._track_message(request.kind, request.body)
         self._marker_count += 1
         self._errors_by_marker[self._marker_count] = error
         marker = b"raftchaos_fault_%d" % self._marker_count
@@ -307,19 +407,20 @@ class PostgresFilter(RequestResponseFilter):
         return self.injected_state(PostgresRequest("", is_idle=True)) is not None
 
     def on_server_data(self, data: bytes, now: float, out: list[Command]) -> None:
+        if self._read_only_mode is not None:
+            data = self._read_only_mode.hide_replies(data)
         # The answer to a request for encryption is a single byte, not a message.
         if self.calls.is_active and not self._encryption_requested:
             for piece in self._reported_calls.split_replies(data, now):
                 self._on_server_piece(piece, now, out)
-        else:
+        elif data:
             self._on_server_piece(data, now, out)
+        self._apply_toxics(now, out)
 
     def _on_server_piece(self, data: bytes, now: float, out: list[Command]) -> None:
         self._track_responses(data)
         if self._backend_reader is None:
             self.forward(DOWNSTREAM, data, now, out)
-            if self._server_is_ready and self.toxics:
-                self._backend_reader = BackendReader()
             return
         if (
             len(data) >= _READY_FOR_QUERY_BYTES
@@ -344,10 +445,18 @@ class PostgresFilter(RequestResponseFilter):
             if next_marker and next_marker[2]:  # Group 2 is the suffix "_commit".
                 # The client must not see the result of the ROLLBACK that replaced its COMMIT.
                 output = output.removesuffix(_ROLLBACK_COMPLETE).removesuffix(_PARSE_AND_BIND_COMPLETE)
+            if fragment.is_error and _READ_ONLY_SQLSTATE in output:
+                self._count_refused_write()
             error = self._errors_by_marker.pop(int(marker[1]), None) if marker else None
             self.forward(DOWNSTREAM, output if error is None else b"", now, out, length=len(fragment.data))
             if error is not None:
                 self._send_error(error, now, out)
+
+    def _count_refused_write(self) -> None:
+        toxic = self._read_only_toxic
+        if toxic is not None and toxic.read_only_effect is not None:
+            toxic.read_only_effect.add_affected("statements")
+            self.calls.mark_affected(self.calls.current[DOWNSTREAM], toxic)
 
     def _send_error(self, error: bytes, now: float, out: list[Command]) -> None:
         """Send an error to the client, and close the connection if the error is fatal."""
