@@ -14,7 +14,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, Protocol
+
+from msgspec import Struct
 
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
@@ -42,7 +44,7 @@ class ProtocolError(Exception):
         self.counter = counter
 
 
-class RequestFragment(NamedTuple):
+class RequestFragment(Struct, frozen=True):
     """Consecutive bytes from a client that belong to a single request."""
 
     data: bytes
@@ -184,9 +186,10 @@ class RequestResponseFilter(ProtocolFilter, ABC):
         The form of the override depends on the protocol: it is a replacement SQL query, or a function that rewrites the
         server's response.
         """
-        return next(
-            (state for toxic in self.toxics if (state := toxic.override_state_query(request)) is not None), None
-        )
+        for toxic in self.toxics:
+            if (state := toxic.override_state_query(request)) is not None:
+                return state
+        return None
 
     @property
     def has_pending_work(self) -> bool:
@@ -269,7 +272,7 @@ class RequestResponseFilter(ProtocolFilter, ABC):
 
     def _on_client_data(self, data: bytes, now: float, out: list[Command]) -> None:
         for fragment in self._request_parser.feed(data):
-            already_sent = min(self._flushed_bytes, len(fragment.data))
+            already_sent = self._flushed_bytes and min(self._flushed_bytes, len(fragment.data))
             self._flushed_bytes -= already_sent
             if self._reports_calls:
                 self._report_fragment(fragment, now)
@@ -286,7 +289,9 @@ class RequestResponseFilter(ProtocolFilter, ABC):
                     self.forward(UPSTREAM, replacement(fragment.data), now, out, length=len(fragment.data))
                     continue
             remainder = fragment.data[already_sent:]
-            self.forward(UPSTREAM, b"" if self._discarding_request else remainder, now, out, length=len(remainder))
+            self._consumed_bytes += len(remainder)
+            if not self._discarding_request:
+                self.pipeline.emit(UPSTREAM, None, remainder, now, out)
         self.after_client_data(now, out)
         if not (self.toxics or self._reports_calls):
             self.flush_partial(UPSTREAM, now, out)

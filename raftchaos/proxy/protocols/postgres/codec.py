@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from msgspec import Struct
+
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
 
 _MAX_PARSED_BYTES: Final = 4 * 1024
@@ -109,7 +111,7 @@ class FrontendReader:
         self.buffer = data[offset:]
 
 
-class BackendFragment(NamedTuple):
+class BackendFragment(Struct, frozen=True):
     """Consecutive bytes from the server."""
 
     data: bytes

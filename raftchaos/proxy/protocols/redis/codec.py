@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
+
+from msgspec import Struct
 
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE
 from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFragment
@@ -32,7 +34,7 @@ _INLINE_COMMAND: Final = re.compile(rb"([A-Za-z_]{2,32})(?: (?!/|[^\n]* HTTP/)[^
 _MEMCACHED_COMMANDS: Final = (b"append", b"decr", b"get", b"incr", b"quit", b"set", b"touch")
 
 
-class RedisCommand(NamedTuple):
+class RedisCommand(Struct, frozen=True):
     """The name and first argument of a command."""
 
     name: str
@@ -125,7 +127,7 @@ class CommandReader:
             end = data.find(b"\n", offset)
             if end < 0:
                 return None
-            if data[offset : offset + 1] != b"$":
+            if data[offset] != _BULK_STRING_TYPE:
                 raise ProtocolError
             size = _parse_length(data[offset + 1 : end])
             if size > _MAX_PARSED_WORD_BYTES:
@@ -153,20 +155,20 @@ class CommandReader:
                 end = data.find(b"\n", offset)
                 if end < 0:
                     return offset, False
-                if data[offset : offset + 1] != b"$":
+                if data[offset] != _BULK_STRING_TYPE:
                     raise ProtocolError
                 self.remaining_bytes = _parse_length(data[offset + 1 : end]) + 2
                 offset = end + 1
                 self._remaining_arguments -= 1
-            consumed_bytes = min(self.remaining_bytes, len(data) - offset)
-            self.remaining_bytes -= consumed_bytes
-            offset += consumed_bytes
-            if self.remaining_bytes:
-                return offset, False
+            offset += self.remaining_bytes
+            if offset > len(data):
+                self.remaining_bytes = offset - len(data)
+                return len(data), False
+            self.remaining_bytes = 0
         return offset, True
 
 
-class ReplyFragment(NamedTuple):
+class ReplyFragment(Struct, frozen=True):
     """Consecutive bytes from the server that belong to one reply."""
 
     data: bytes

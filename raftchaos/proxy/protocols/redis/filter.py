@@ -19,7 +19,9 @@ import re
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
-from typing import ClassVar, Final, NamedTuple
+from typing import ClassVar, Final
+
+from msgspec import Struct
 
 from raftchaos import limits
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
@@ -79,7 +81,7 @@ _STATE_CHANGING_COMMANDS: Final = frozenset(
 _COMMAND_NAME: Final = re.compile(rb"[a-z][a-z_.]{1,31}")
 
 
-class InjectedReply(NamedTuple):
+class InjectedReply(Struct, frozen=True):
     """A reply that a fault supplies or rewrites."""
 
     data: bytes
