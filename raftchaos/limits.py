@@ -324,6 +324,8 @@ MAX_RECORDED_CALLS: Final = 20_000
 """The number of calls that a proxy keeps during a scan until they are fetched. Each takes about 1 KiB."""
 MAX_PIPELINED_REQUESTS: Final = 1_024
 """Reading pauses when a connection has this many unanswered requests."""
+MAX_PIPELINED_HEAD_BYTES: Final = 2 * 1024 * 1024
+"""Reading also pauses when the heads of a connection's unanswered HTTP/1.1 requests have this size in total."""
 MAX_HTTP2_STREAMS: Final = 1_024
 """The maximum number of open streams that are tracked per connection."""
 MAX_REWRITE_BYTES: Final = 4 * 1024 * 1024

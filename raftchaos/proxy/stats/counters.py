@@ -43,6 +43,7 @@ OutcomeCounts = defaultdict[int, int]
 
 _MAX_ENDPOINTS_PER_SECOND: Final = 1_000  # Endpoints or operations beyond this limit count as `OTHER`.
 _MAX_CACHED_TARGETS: Final = 10_000  # The cache maps request targets to endpoints for one second.
+_MAX_CACHED_TARGET_LENGTH: Final = 1_024  # With targets of any length, the caches could grow to gigabytes.
 # For speed, the `record_*` methods inline the formula of `bucket_index`. This offset adapts that formula from
 # milliseconds to seconds. The methods call `bucket_index` itself only for latencies below a microsecond or above a
 # million seconds.
@@ -192,7 +193,7 @@ class SecondCounters:
         if endpoint not in self.by_endpoint and len(self.by_endpoint) >= _MAX_ENDPOINTS_PER_SECOND:
             endpoint = OTHER
         outcomes = self.by_endpoint.setdefault(endpoint, defaultdict(int))
-        if len(self._by_target) < _MAX_CACHED_TARGETS:
+        if len(self._by_target) < _MAX_CACHED_TARGETS and len(head.target) <= _MAX_CACHED_TARGET_LENGTH:
             self._by_target[key] = outcomes
         return outcomes
 
@@ -213,18 +214,24 @@ def _endpoint_of_line(line: bytes) -> str:
     return endpoint_of(head.method, path_of(head))
 
 
-@lru_cache(maxsize=4096)
 def endpoint_of(method: str, path: str) -> str:
     """Return the endpoint name that groups similar requests, such as `GET /orders/{id}`.
 
     Each path segment that looks like an identifier (digits, a UUID or other hexadecimal number, or a long token) is
     replaced by `{id}`.
     """
+    return (_cached_endpoint_name if len(path) <= _MAX_CACHED_TARGET_LENGTH else _endpoint_name)(method, path)
+
+
+def _endpoint_name(method: str, path: str) -> str:
     segments = ["{id}" if _IDENTIFIER_SEGMENT.fullmatch(segment) else segment for segment in path.split("/")]
     text = f"{method} {'/'.join(segments)}".replace('"', "'")  # Metric labels put the name in double quotes.
     if not text.isprintable():
         text = "".join(character if character.isprintable() else "?" for character in text)
     return text[: limits.MAX_ENDPOINT_LENGTH]
+
+
+_cached_endpoint_name = lru_cache(maxsize=4096)(_endpoint_name)
 
 
 class ProxyCounters:

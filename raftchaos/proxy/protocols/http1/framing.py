@@ -72,6 +72,7 @@ class Exchange:
     __slots__ = (
         "call",
         "continue_sent",
+        "earlier_head_bytes",
         "editors",
         "head",
         "is_affected",
@@ -100,6 +101,8 @@ class Exchange:
         self.number = number
         """The position of the request on its connection, starting at 0."""
         self.head = head
+        self.earlier_head_bytes = 0
+        """The total size of the request heads before this one, since the connection last had no unanswered request."""
         self.request_complete = False
         """Whether the entire request has been read."""
         self.local_reply: bytes | None = None

@@ -179,10 +179,22 @@ class Http1Tracker:
         self._stats.requests += 1
         exchange.started_at = now
         exchange.sampled = self.sampled
-        self._exchanges.append(exchange)
-        if len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS:
-            # The engine then stops reading from the client when it handles its next event.
-            self._notify_engine()
+        exchanges = self._exchanges
+        exchanges.append(exchange)
+        if len(exchanges) > 1:
+            previous = exchanges[-2]
+            exchange.earlier_head_bytes = previous.earlier_head_bytes + len(previous.head.fields)
+            if self._has_too_many_requests():
+                # The engine then stops reading from the client when it handles its next event.
+                self._notify_engine()
+
+    def _has_too_many_requests(self) -> bool:
+        """Return whether the unanswered requests have reached a limit. There must be at least one."""
+        exchanges = self._exchanges
+        return (
+            len(exchanges) >= limits.MAX_PIPELINED_REQUESTS
+            or exchanges[-1].earlier_head_bytes - exchanges[0].earlier_head_bytes >= limits.MAX_PIPELINED_HEAD_BYTES
+        )
 
     def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:
         """Record the outcome of a finished exchange. Status 0 means that no complete response was sent."""
@@ -294,7 +306,7 @@ class Http1Tracker:
         if not exchanges:
             return True
         return (
-            len(exchanges) < limits.MAX_PIPELINED_REQUESTS
+            not self._has_too_many_requests()
             and not self.pending_replies
             and not any(exchange.editors for exchange in exchanges)
         )
@@ -307,7 +319,7 @@ class Http1Tracker:
         is_reader_blocked = requests.is_paused and (
             not requests.awaits_upgrade or len(requests.buffer) >= limits.PROXY_BUFFER_BYTES
         )
-        return is_reader_blocked or len(self._exchanges) >= limits.MAX_PIPELINED_REQUESTS, False
+        return is_reader_blocked or (len(self._exchanges) > 1 and self._has_too_many_requests()), False
 
     def just_sent_request(self, now: float) -> bool:
         """Return whether the client has just completed a request.
