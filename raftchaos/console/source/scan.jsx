@@ -3,13 +3,14 @@ import { Card, Table, TextWithCode } from "./components.jsx";
 
 const SEVERITY_TONES = { high: "bad", medium: "doubt", low: "calm" };
 
-export function Scan({ scan: { findings, matrix, notReached, untouched } }) {
+export function Scan({ scan: { findings, matrix, trials, notReached, untouched } }) {
   const newFindings = findings.filter((finding) => !finding.accepted);
   const acceptedFindings = findings.filter((finding) => finding.accepted);
   return (
     <>
       <Findings title="Findings" findings={newFindings} />
       {matrix.rows.length > 0 && <DependencyMatrix matrix={matrix} />}
+      {trials && <WorkerTrials trials={trials} />}
       <Findings title="Accepted findings" findings={acceptedFindings} />
       <Notes title="Not reached" texts={notReached} />
       <Notes title="Not touched" texts={untouched} />
@@ -49,6 +50,22 @@ const DependencyMatrix = ({ matrix: { dependencies, rows, notes, legend } }) => 
       ]}
     />
     <p class="soft hint">{[legend, ...notes].join(" ")}</p>
+  </Card>
+);
+
+const WorkerTrials = ({ trials: { headers, rows, notes } }) => (
+  <Card title="Trials">
+    <Table
+      label="Trials and their jobs"
+      rowKey={(row) => row[0]}
+      rows={rows}
+      columns={headers.map((header, index) => [header, (row) => row[index]])}
+    />
+    {notes.map((note) => (
+      <p class="soft hint" key={note}>
+        <TextWithCode text={note} />
+      </p>
+    ))}
   </Card>
 );
 

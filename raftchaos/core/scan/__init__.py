@@ -12,4 +12,5 @@ has been reproduced. `raftchaos.scan` carries out the trials, and `DESIGN.md` gi
 - `matrix` determines which dependencies a request needs, by the search in `minimal_sets`.
 - `schedule` puts the trials in order.
 - `findings` groups weaknesses into findings, and assembles the result.
+- `worker_trials` and `worker_findings` plan and judge the scan of a *worker*, which gets jobs instead of requests.
 """

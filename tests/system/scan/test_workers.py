@@ -1,0 +1,134 @@
+"""`raftchaos scan --enqueue` on our sample worker and a real Redis. The sample's files are an independent count."""
+
+from __future__ import annotations
+
+import shlex
+import signal
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+import psutil
+import pytest
+
+from raftchaos.model.api.scan_report import ScanReport
+from raftchaos.model.scan.results import NotReachedReason
+from raftchaos.model.scan.workers import WorkerTrialResult
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.services import sample_worker
+from tests.support.services.real_servers import redis
+from tests.support.services.sample_shops.scans import running_peer
+
+_MAX_SCAN_SECONDS = 120
+
+
+@dataclass
+class Queue:
+    """A queue of one test, whose programs run in its own folder."""
+
+    folder: Path
+    peer_port: int
+    redis_port: int
+
+    def command(self, mode: str) -> list[str]:
+        return [sys.executable, sample_worker.__file__, mode, str(self.redis_port), self.folder.name]
+
+    def start_scan(self, mode: str, *options: str, producer: str = "") -> subprocess.Popen[bytes]:
+        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{self.peer_port}", "-ojson"]
+        command += ["--enqueue", producer or shlex.join(self.command("enqueue")), "--done=done.log", *options]
+        with (self.folder / "stderr").open("wb") as errors:
+            return subprocess.Popen(
+                [*command, "--", *self.command(mode)], cwd=self.folder, stdout=subprocess.PIPE, stderr=errors
+            )
+
+    def scan(self, mode: str, *options: str, code: int, producer: str = "") -> bytes:
+        with self.start_scan(mode, *options, producer=producer) as scan:
+            try:
+                output, _ = scan.communicate(timeout=_MAX_SCAN_SECONDS)
+            finally:
+                scan.terminate()
+        assert scan.returncode == code, f"{self.errors}{output.decode()}"
+        assert "Traceback" not in self.errors
+        return output
+
+    def counted_scan(self, mode: str, *options: str, code: int) -> tuple[ScanReport, tuple[WorkerTrialResult, ...]]:
+        """Run a scan, and compare its counts with the files of the producer and the worker."""
+        report = msgspec.json.decode(self.scan(mode, *options, code=code), type=ScanReport)
+        worker = report.result.worker
+        assert worker is not None
+        enqueued = (self.folder / "enqueued.log").read_text().split()
+        done = Counter((self.folder / "done.log").read_text().split())
+        assert worker.baseline_jobs + sum(trial.enqueued for trial in worker.trials) == len(enqueued)
+        assert sum(trial.not_done - trial.done_later for trial in worker.trials) == len(set(enqueued) - set(done))
+        assert sum(trial.done_twice for trial in worker.trials) == sum(count > 1 for count in done.values())
+        return report, worker.trials
+
+    @property
+    def errors(self) -> str:
+        return (self.folder / "stderr").read_text()
+
+    def processes(self) -> list[psutil.Process]:
+        return [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] == str(self.folder)]
+
+
+@pytest.fixture(scope="module")
+def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int]]:
+    folder = tmp_path_factory.mktemp("servers")
+    with running_peer(folder) as peer, redis(folder) as redis_port:
+        yield peer.api, redis_port
+
+
+@pytest.fixture
+def queue(tmp_path: Path, ports: tuple[int, int]) -> Queue:
+    return Queue(tmp_path, *ports)
+
+
+def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue) -> None:
+    report, trials = queue.counted_scan("sound", "--trial=resets", "--trial=kill", "--fault-producer", code=0)
+    assert [trial.trial.name for trial in trials] == ["resets", "kill"]
+    assert not report.not_reached
+
+
+def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
+    report, (restart,) = queue.counted_scan("strands", "--trial=restart", "--recover-within=3s", code=1)
+    assert [finding.fingerprint for finding in report.findings] == ["unfinished_jobs:redis:restart"]
+    assert 0 < restart.not_done < restart.backlog
+
+
+def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
+    report, (restart,) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
+    assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis:restart"]
+    assert restart.not_done == restart.done_later > 0
+
+
+def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queue) -> None:
+    with queue.start_scan("exits", "--trial=lost-reply", "--trial=half-open") as scan:
+        try:
+            wait_until(lambda: "Found:" in queue.errors, _MAX_SCAN_SECONDS, "the first finding is shown")
+        finally:
+            scan.send_signal(signal.SIGINT)
+        output, _ = scan.communicate(timeout=_MAX_SCAN_SECONDS)
+    result = msgspec.json.decode(output, type=ScanReport).result
+    assert [(finding.check, finding.calls) for finding in result.findings] == [("worker_exit", ("BLMOVE",))]
+    assert result.stopped_by is NotReachedReason.CANCELED
+    assert "half-open" in {entry.request for entry in result.not_reached}
+    wait_until(lambda: not queue.processes(), 30, "the worker and the producer have ended")
+
+
+@pytest.mark.parametrize(
+    ("producer", "options", "message"),
+    [
+        ("sh -c 'read id; echo no such queue >&2; exit 7'", [], "no such queue"),
+        ("sh -c 'read id; echo Hello; cat'", [], "Hello"),
+        ("true", ["--dry-run"], "--dry-run does not apply"),
+    ],
+)
+def test_a_broken_producer_or_an_unrelated_option_is_an_error(
+    queue: Queue, producer: str, options: list[str], message: str
+) -> None:
+    output = queue.scan("sound", *options, code=2, producer=producer)
+    assert message in f"{queue.errors}{output.decode()}"

@@ -1,0 +1,179 @@
+"""The scan of a worker: its backlog, its trials, what it concludes from them, and its report."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import pytest
+
+from raftchaos.core.scan import worker_trials
+from raftchaos.core.scan.settings import WorkerSettings
+from raftchaos.core.scan.worker_findings import judge_trials
+from raftchaos.core.scan.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESET_COUNT, WorkerSpeed, plan_trials
+from raftchaos.model.api.scan_report import ScanReport
+from raftchaos.model.scan.calls import Call, CallKind, CallProtocol
+from raftchaos.model.scan.results import CheckName, Dependency, NotReachedReason, ScanResult
+from raftchaos.model.scan.workers import ScannedWorker, WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
+from raftchaos.model.state.statuses import Verdict
+from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.report import render_reports
+from raftchaos.report.scan.summary import build_scan_report
+
+DEFAULTS = WorkerSettings()
+EXACTLY_ONCE = WorkerSettings(forbids_duplicates=True)
+
+
+def call(name: str, kind: CallKind, protocol: CallProtocol = CallProtocol.REDIS, **fields: Any) -> Call:
+    return Call(id=1, proxy="queue", connection=1, protocol=protocol, name=name, kind=kind, started_at=0.0, **fields)
+
+
+def plan(*calls: Call, settings: WorkerSettings = DEFAULTS) -> worker_trials.WorkerSchedule:
+    return plan_trials([Dependency("queue", calls[0].protocol)], calls, settings)
+
+
+def trial_result(fault: WorkerFault = WorkerFault.RESTART, call_name: str = "", **fields: Any) -> WorkerTrialResult:
+    trial = WorkerTrial(fault, "" if fault is WorkerFault.KILL else "queue", call_name)
+    return WorkerTrialResult(trial=trial, **{"injections": 1, "backlog": 20, "enqueued": 30, **fields})
+
+
+def report_of(results: Sequence[WorkerTrialResult], settings: WorkerSettings = DEFAULTS) -> ScanReport:
+    conclusions = judge_trials(results, settings)
+    result = ScanResult(
+        dependencies=(Dependency("queue", "redis"),),
+        findings=conclusions.findings,
+        passed=conclusions.passed,
+        not_reached=conclusions.not_reached,
+        stopped_by=conclusions.inconclusive_because,
+        worker=ScannedWorker(jobs_per_second=20.0, baseline_jobs=9, library="celery", trials=tuple(results)),
+    )
+    return build_scan_report(result)
+
+
+def test_the_backlog_follows_the_throughput_within_limits() -> None:
+    assert WorkerSpeed(0.1, 40, 2.0).backlog == 30
+    assert WorkerSpeed(0.1, 4, 8.0).backlog == MIN_BACKLOG
+    assert WorkerSpeed(0.1, 900, 0.5).backlog == MAX_BACKLOG
+
+
+def test_a_batch_that_runs_all_at_once_does_not_show_the_throughput() -> None:
+    assert not WorkerSpeed(latency_seconds=2.0, batch_size=12, batch_seconds=2.1).is_saturated
+    speed = WorkerSpeed(latency_seconds=2.0, batch_size=36, batch_seconds=6.0)
+    assert speed.is_saturated
+    assert speed.backlog > 16
+
+
+def test_the_fetch_loses_its_reply_first_and_a_redis_transaction_only_at_its_end() -> None:
+    schedule = plan(
+        call("HGETALL", CallKind.READ),
+        call("PING", CallKind.CONTROL),
+        call("MULTI", CallKind.BEGIN),
+        call("HSET", CallKind.WRITE, in_transaction=True),
+        call("EXEC", CallKind.COMMIT, in_transaction=True),
+        call("BLMOVE", CallKind.BLOCKING),
+    )
+    assert [trial.call for trial in schedule.trials if trial.call] == ["BLMOVE", "EXEC", "HGETALL"]
+    assert {trial.fault for trial in schedule.trials} == set(WorkerFault)
+
+
+def test_calls_beyond_the_limit_and_unused_dependencies_are_listed() -> None:
+    calls = [call(f"COMMAND{number}", CallKind.WRITE) for number in range(12)]
+    schedule = plan_trials([Dependency("queue", "redis"), Dependency("cache", "redis")], calls, DEFAULTS)
+    reasons = [entry.reason for entry in schedule.impossible]
+    assert reasons == [*[NotReachedReason.TOO_MANY_CALLS] * 2, NotReachedReason.UNUSED_BY_JOBS]
+    assert not any(trial.dependency == "cache" for trial in schedule.trials)
+
+
+def test_the_resets_of_an_amqp_worker_strike_at_each_delivery() -> None:
+    settings = WorkerSettings(faults=frozenset({WorkerFault.RESETS}))
+    (trial,) = plan(call("basic.deliver", CallKind.BLOCKING, CallProtocol.AMQP), settings=settings).trials
+    (fault,) = worker_trials.trial_faults(trial, CallProtocol.AMQP)
+    assert (fault.type, fault.parameters) == ("lose_reply", {"call": {"name": "basic.deliver"}})
+
+
+@pytest.mark.parametrize("protocol", CallProtocol)
+def test_the_peer_accepts_every_planned_fault(protocol: CallProtocol) -> None:
+    trials = plan(call("fetch", CallKind.UNKNOWN, protocol)).trials
+    faults = [fault for trial in trials for fault in worker_trials.trial_faults(trial, protocol)]
+    for fault in (*faults, worker_trials.shutdown("queue"), worker_trials.throttle("queue", 0.025)):
+        parse_trial_fault(fault)
+
+
+@pytest.mark.parametrize(
+    ("fields", "checks"),
+    [
+        ({}, []),
+        ({"done_twice": 2}, []),
+        ({"not_done": 3, "done_later": 3}, [CheckName.UNFINISHED_JOBS]),
+        ({"worker": WorkerState.EXITED, "exit_code": 1}, [CheckName.WORKER_EXIT]),
+        ({"worker": WorkerState.STALLED, "not_done": 9, "done_later": 9}, [CheckName.WORKER_STALL]),
+        (
+            {"worker": WorkerState.STALLED, "not_done": 9, "done_later": 8},
+            [CheckName.WORKER_STALL, CheckName.UNFINISHED_JOBS],
+        ),
+    ],
+)
+def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[CheckName]) -> None:
+    conclusions = judge_trials([trial_result(**fields)], DEFAULTS)
+    assert [finding.check for finding in conclusions.findings] == checks
+    assert not {passed.check for passed in conclusions.passed} & set(checks)
+
+
+def test_duplicates_are_a_finding_only_on_request() -> None:
+    results = [trial_result(done_twice=2)]
+    assert "--exactly-once" in render_reports(report_of(results), form="markdown")
+    assert [finding.fingerprint for finding in report_of(results, EXACTLY_ONCE).findings] == [
+        "duplicate_jobs:queue:restart"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("result", "reason", "verdict"),
+    [
+        (trial_result(injections=0), NotReachedReason.NO_EFFECT, Verdict.PASSED),
+        (trial_result(WorkerFault.RESETS, injections=RESET_COUNT - 1), NotReachedReason.TOO_FEW_RESETS, Verdict.PASSED),
+        (trial_result(backlog=0), NotReachedReason.NO_BACKLOG, Verdict.INCONCLUSIVE),
+        (trial_result(injections=0, not_done=1), NotReachedReason.FAILS_WITHOUT_FAULT, Verdict.INCONCLUSIVE),
+    ],
+)
+def test_a_trial_that_was_no_real_test_passes_no_check(
+    result: WorkerTrialResult, reason: NotReachedReason, verdict: Verdict
+) -> None:
+    report = report_of([result, trial_result(WorkerFault.KILL)])
+    assert [entry.reason for entry in report.result.not_reached] == [reason]
+    assert {passed.request for passed in report.result.passed} == {"kill"}
+    assert report.verdict is verdict
+
+
+def test_lost_replies_at_several_calls_share_a_finding() -> None:
+    results = [trial_result(WorkerFault.LOST_REPLY, name, not_done=1) for name in ("BRPOP", "EXEC")]
+    (finding,) = judge_trials(results, DEFAULTS).findings
+    assert (finding.fingerprint, finding.calls) == ("unfinished_jobs:queue:lost-reply", ("BRPOP", "EXEC"))
+
+
+def test_the_wording_of_jobs_that_are_not_done() -> None:
+    (finding,) = report_of([trial_result(not_done=8, done_later=1, waited_seconds=32.0)]).findings
+    assert finding.title == "Jobs are not done after a restart of queue"
+    assert " ".join(finding.text.split()) == (
+        "After a restart of queue while the worker was busy, 8 of 30 jobs were not done within 32 s, although the "
+        "worker did later jobs. 7 were still missing at the end of the scan."
+    )
+    assert "`visibility_timeout`" in finding.fix
+
+
+@pytest.mark.parametrize("form", ["html", "markdown", "junit", "json"])
+def test_every_format_has_every_kind_of_finding(form: str) -> None:
+    results = [
+        trial_result(fault, "<b>" if fault is WorkerFault.LOST_REPLY else "", worker=state, not_done=2, done_twice=1)
+        for fault in WorkerFault
+        for state in WorkerState
+    ]
+    report = report_of(results, EXACTLY_ONCE)
+    assert len({finding.title for finding in report.findings if finding.fix}) == 4 * len(WorkerFault)
+    text = render_reports(report, form=form)
+    assert "Done twice" in text
+    if form == "json":
+        assert msgspec.json.decode(text, type=ScanReport) == report
+    else:
+        assert "<b> " not in text
