@@ -139,6 +139,7 @@ bench: $(READY)
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/followers.py
 	$(BIN)/python benchmarks/proxy.py
+	$(BIN)/python benchmarks/fairness.py
 	$(BIN)/python benchmarks/rest.py
 	$(BIN)/python benchmarks/scan.py
 	$(BIN)/python benchmarks/scrape.py

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measure how much a long Redis pipeline on one proxy delays the requests on another proxy of the same process.
 
-    python benchmarks/fairness.py [--rounds 5] [--commands 100000]
+    python benchmarks/fairness.py [--rounds 5] [--commands 100000] [--first]
 
 One client sends HTTP requests through the first proxy, with pauses of about a millisecond. A separate process sends the
 pipeline through the second proxy, on a new connection, with and without the fault `redis_error`. `rise_ms` is the p99
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import os
 import socket
 import subprocess
 import sys
@@ -24,6 +25,7 @@ import uvloop
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.load import set_niceness
 from benchmarks.proxies import listening_process
 from benchmarks.report import cell, machine, quantiles, show, spread, table
 from benchmarks.traffic import REDIS_SET, REQUEST, RESPONSE, close, open_clients
@@ -34,6 +36,7 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 
 _PAUSE_SECONDS = 0.001
 _TIMEOUT_SECONDS = 120
+_HIGH_PRIORITY = -20
 
 
 def send_pipeline(port: int, commands: int) -> None:
@@ -82,16 +85,19 @@ async def measure(ports: dict[str, int], commands: int, expected_reply: bytes) -
     }
 
 
-async def run(rounds: int, commands: int) -> None:
+async def run(rounds: int, commands: int, *, has_priority: bool) -> None:
     """Measure pipelines without and with the fault, and print the result."""
     facts = machine()
     clock = SystemClock()
     service_command = [sys.executable, str(Path(__file__).with_name("proxy.py")), "--serve"]
     with tempfile.TemporaryDirectory() as folder, listen_on("127.0.0.1:0") as web, listen_on("127.0.0.1:0") as redis:
-        async with listening_process(service_command) as (service, _):
+        async with listening_process(service_command) as (service, service_pid):
             process = ProxySupervisor(Path(folder) / "proxy.sock", clock)
             await process.start()
             try:
+                if has_priority:
+                    for pid in filter(None, (os.getpid(), service_pid, process.pid)):
+                        set_niceness(pid, _HIGH_PRIORITY)
                 ports = {}
                 for name, sock in (("web", web), ("redis", redis)):
                     ports[name] = sock.getsockname()[1]
@@ -111,12 +117,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--commands", type=int, default=100_000, help="length of the pipeline")
+    parser.add_argument("--first", action="store_true", help="take the cores before other work (as root)")
     parser.add_argument("--send", type=int, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if arguments.send:
         send_pipeline(arguments.send, arguments.commands)
     else:
-        uvloop.run(run(arguments.rounds, arguments.commands))
+        uvloop.run(run(arguments.rounds, arguments.commands, has_priority=arguments.first))
 
 
 if __name__ == "__main__":
