@@ -4,6 +4,7 @@ VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 PYTEST := $(BIN)/python -m pytest
+IMAGE := dist/raftchaos-image.tar
 
 # Benchmarks and tests start hundreds of peers. Without cached bytecode, each would compile raftchaos again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -23,7 +24,7 @@ help:
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
 	@echo "make scans        scan three sample shops with planted weaknesses once, and their repaired versions ten times each"
-	@echo "make test-pods    test faults in the pods of a real Kubernetes cluster (seven minutes; needs an otherwise idle machine)"
+	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"
 	@echo "make docs         build the documentation site in build/docs; a broken link is an error"
 	@echo "make lint         run ruff, mypy and the import rules"
@@ -90,7 +91,7 @@ scans: $(READY)
 	$(BIN)/python -m tests.system.scan repaired --times 10 --jobs $(or $(JOBS),3)
 
 # tests/support/real_kubernetes/pod_cluster.py describes which Kubernetes cluster these tests use.
-test-pods: $(READY)
+test-pods: $(IMAGE)
 	$(PYTEST) -v --timeout 600 -p no:cacheprovider tests/system/kubernetes/pods
 
 # Boots Debian's kernel in an emulator, with this machine's files. Needs root and x86-64.
@@ -146,12 +147,16 @@ bench: $(READY)
 	$(BIN)/python benchmarks/verdicts.py
 
 # The image is built from Debian 12 packages, without Docker. Elsewhere, use: docker build -f deploy/Dockerfile -t raftchaos .
-release: $(READY)
+$(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos cli deploy/image 2> /dev/null))
 	rm -rf build/image dist
 	$(BIN)/python -m build
-	$(BIN)/python -m twine check --strict dist/*
 	PYTHON=$(CURDIR)/$(BIN)/python deploy/image/files.sh build/image dist/*.whl
-	$(BIN)/python -m deploy.image.pack build/image raftchaos:latest dist/raftchaos-image.tar
+	$(BIN)/python -m deploy.image.pack build/image raftchaos:latest $@
+
+release: $(READY)
+	rm -f $(IMAGE)
+	$(MAKE) $(IMAGE)
+	$(BIN)/python -m twine check --strict dist/*.whl dist/*.tar.gz
 	$(PYTEST) -v -p no:cacheprovider tests/release
 
 pages: $(READY)

@@ -20,6 +20,14 @@ _DEFAULT_CACHE = Path(__file__).parents[2] / "build" / "applications" / "cache"
 _INSTALL_TIMEOUT_SECONDS = 900.0
 
 SERVER_PACKAGES = {
+    "kubernetes": (
+        "kubernetes-server==1.34.3",
+        "kubernetes-node==1.34.3",
+        "kubernetes-client==1.34.3",
+        "kubernetes-helm==4.2.0",
+        "etcd==3.4.16",
+        "coredns==1.8.4",
+    ),
     "mongodb": ("mongodb==8.3.7",),
     "mysql": ("mysql-server==9.6.0", "mysql-client==9.6.0"),
     "postgresql": ("postgresql==18.6",),

@@ -911,6 +911,13 @@ MUTANTS = (
         "True",
     ),
     Mutant(
+        "a revert in Kubernetes is done only when the resource no longer has the fault's values",
+        "faults.kubernetes.remote_journal:read_remaining_patch",
+        "changes",
+        "unit/faults/test_kubernetes_faults.py",
+        "True",
+    ),
+    Mutant(
         "an undo record in Kubernetes can only revert a fault",
         "faults.kubernetes.remote_journal:parse_undo_step",
         "changed_pointers",

@@ -14,6 +14,7 @@ from typing import Any
 
 from tests.support.processes.cluster_driver import Shop, wait_until
 from tests.support.real_kubernetes.api_server import RESOURCES, KubernetesApi
+from tests.support.real_kubernetes.control_plane import program
 
 Json = dict[str, Any]
 
@@ -78,14 +79,14 @@ class OperatorDriver:
     def kubectl(self, *words: str, given: Json) -> str:
         """Run kubectl with the document `given` as its input, and return its output and warnings."""
         completed = subprocess.run(
-            ["kubectl", "--kubeconfig", self.api.admin, *words],
+            [program("kubectl"), "--kubeconfig", self.api.admin, "--cache-dir", self.log.parent / "cache", *words],
             input=json.dumps(given),
             capture_output=True,
             text=True,
             timeout=60,
             check=False,
         )
-        assert completed.returncode == 0, completed
+        assert completed.returncode == 0, completed.stdout + completed.stderr
         return completed.stdout + completed.stderr
 
     def kill(self) -> None:

@@ -14,12 +14,14 @@ from typing import Any, Final
 
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.faults.network import netns
-from raftchaos.faults.process.procfs import oldest_pid
 from tests.support.processes.cluster_driver import ApiError, wait_until
-from tests.support.real_kubernetes.pod_cluster import HOST_MOUNTS, SHOP_ADDRESS, Json, PodCluster
+from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
 
 NAMESPACE: Final = "shop"
 _PEER_ADDRESS: Final = "127.0.0.1:7480"
+_CGROUP_V1_FILES: Final = {"cpu.stat": "cpu/cpu.stat", "memory.current": "memory/memory.usage_in_bytes"}
 _FINAL_STATUSES: Final = ("completed", "failed", "aborted", "cancelled", "halted", "revertFailed")
 
 
@@ -28,26 +30,23 @@ class PodShop:
 
     def __init__(self, cluster: PodCluster) -> None:
         self._cluster = cluster
-        self._network = netns.namespace_of_process(cluster.pid)
-        self._socket = _node_peer_socket(self._network.inode)
+        self._network = cluster.node_network()
+        # Through this Unix socket, the user of the node's peer needs no token.
+        self._socket = next(Path(f"/proc/{cluster.node_peer_pid()}/root/run/raftchaos").glob("*-*.sock"))
 
     def start(self) -> None:
         """Start two `web` pods and their service, and wait until they respond."""
         metadata = {"name": NAMESPACE, "annotations": {"raftchaos.io/chaos": "enabled"}}
-        self.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
-        self.serve("web", SHOP_ADDRESS)
+        self._cluster.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+        self.serve("web")
         self.deploy("web", 2)
         self.wait_served("web", 2)
 
-    def apply(self, document: Json) -> None:
-        """Create or update a resource."""
-        self._cluster.kubectl("apply", "--validate=false", "-f", "-", given=json.dumps(document))
-
-    def serve(self, app: str, address: str, port: int = 80) -> None:
-        """Create a service at `address` for the pods with the label `app`."""
-        ports = [{"port": port, "targetPort": 8080}]
+    def serve(self, app: str, port: int = 80, target_port: int | str = 8080) -> None:
+        """Create a service named `app` for the pods with the label `app`."""
+        ports = [{"port": port, "targetPort": target_port}]
         service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": app, "namespace": NAMESPACE}}
-        self.apply({**service, "spec": {"selector": {"app": app}, "ports": ports, "clusterIP": address}})
+        self._cluster.apply({**service, "spec": {"selector": {"app": app}, "ports": ports}})
 
     def deploy(
         self,
@@ -62,28 +61,26 @@ class PodShop:
 
         `container` and `spec` override fields of each container and of the pod spec.
         """
-        mounts = [
-            {"name": name, "mountPath": str(host_path), "readOnly": True} for name, host_path in HOST_MOUNTS.items()
-        ]
         containers = [
             {
                 "name": f"on-{port}",
-                "image": "localhost/host:1",
-                "command": ["sh", "-c", f"hostname > /tmp/index.html; exec busybox httpd -f -p {port} -h /tmp"],
+                "image": RAFTCHAOS_IMAGE,
+                "command": ["sh", "-c", f"busybox hostname > /tmp/index.html; exec busybox httpd -f -p {port} -h /tmp"],
                 "readinessProbe": {"httpGet": {"path": "/", "port": port}, "periodSeconds": 1},
-                "volumeMounts": [*mounts, {"name": "scratch", "mountPath": "/tmp"}],
+                "volumeMounts": [{"name": "scratch", "mountPath": "/tmp"}],
                 "resources": {"limits": limits or {}},
                 **(container or {}),
             }
             for port in ports
         ]
-        volumes = [{"name": name, "hostPath": {"path": str(host_path)}} for name, host_path in HOST_MOUNTS.items()]
-        volumes.append({"name": "scratch", "emptyDir": {}})
+        volumes = [{"name": "scratch", "emptyDir": {}}]
         pod_spec = {"terminationGracePeriodSeconds": 1, "volumes": volumes, "containers": containers, **spec}
         template = {"metadata": {"labels": {"app": name}}, "spec": pod_spec}
         deployment_spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
         metadata = {"name": name, "namespace": NAMESPACE}
-        self.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": deployment_spec})
+        self._cluster.apply(
+            {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": deployment_spec}
+        )
 
     def pods(self, app: str) -> dict[str, Json]:
         """Return the pods of an app that are not terminating, by name."""
@@ -127,20 +124,17 @@ class PodShop:
 
     def run(self, pod: Json, *words: str) -> str:
         """Run a command in a pod's network and mount namespaces, and return its output."""
-        command = ["nsenter", "-t", str(_container_init_pid(pod)), "-m", "-n", *words]
+        command = ["nsenter", "-t", str(container_pid(pod)), "-m", "-n", *words]
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout
 
     def kill(self, pod: Json) -> None:
         """Send SIGKILL to the init process of a pod's container."""
-        os.kill(_container_init_pid(pod), signal.SIGKILL)
+        os.kill(container_pid(pod), signal.SIGKILL)
 
-    def group(self, pod: Json, controller: str) -> Path:
-        """Return the cgroup v1 directory of a pod's container."""
-        lines = (
-            line.split(":", 2) for line in Path(f"/proc/{_container_init_pid(pod)}/cgroup").read_text().splitlines()
-        )
-        path = next(path for _, controllers, path in lines if controller in controllers.split(","))
-        return Path(f"/sys/fs/cgroup/{controller}{path}")
+    def read_cgroup_file(self, pod: Json, name: str) -> str:
+        """Return a file of the cgroup of a pod's container. `name` is the file's name in cgroup v2."""
+        root = Path(f"/proc/{container_pid(pod)}/root/sys/fs/cgroup")
+        return (root / name if (root / name).exists() else root / _CGROUP_V1_FILES[name]).read_text()
 
     # ---- the peer on the node
 
@@ -230,31 +224,3 @@ def _get_index_page(address: str, port: int) -> tuple[int, str]:
         connection.request("GET", "/index.html")
         answer = connection.getresponse()
         return answer.status, answer.read().decode()
-
-
-def _node_peer_socket(network: int) -> Path:
-    """Return the Unix socket of the DaemonSet's peer, through which its user needs no token.
-
-    Other clusters may be running, so the peer is identified by the inode of its network namespace.
-    """
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if (
-                b"\0kubernetes-node=" in (process / "cmdline").read_bytes()
-                and (process / "ns/net").stat().st_ino == network
-            ):
-                return next((process / "root" / "run" / "raftchaos").glob("*-*.sock"))
-    raise AssertionError("found no peer on the node")
-
-
-def _container_init_pid(pod: Json) -> int:
-    """Return the ID of the init process of a pod's container."""
-    uid = pod["metadata"]["uid"]
-    return oldest_pid(int(process.name) for process in Path("/proc").glob("[0-9]*") if _is_app_process(process, uid))
-
-
-def _is_app_process(process: Path, uid: str) -> bool:
-    """Return whether a process belongs to the pod with this UID and is not its pause container."""
-    with contextlib.suppress(OSError):
-        return uid in (process / "cgroup").read_text() and (process / "comm").read_text() != "pause\n"
-    return False

@@ -8,7 +8,8 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, Shop
 from tests.support.processes.http_traffic import Upstream
-from tests.support.real_kubernetes.api_server import KubernetesApi, missing_api_server_requirement
+from tests.support.real_kubernetes.api_server import KubernetesApi
+from tests.support.real_kubernetes.control_plane import missing_program_requirement
 from tests.support.real_kubernetes.operator_driver import OperatorDriver
 
 
@@ -16,7 +17,7 @@ from tests.support.real_kubernetes.operator_driver import OperatorDriver
 def operator(
     require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[OperatorDriver]:
-    require(not missing_api_server_requirement(), missing_api_server_requirement())
+    require(not missing_program_requirement(), missing_program_requirement())
     root = tmp_path_factory.mktemp("kubernetes")
     api = KubernetesApi(root)
     cluster = Cluster(root / "peers")

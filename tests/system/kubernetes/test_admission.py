@@ -105,13 +105,11 @@ def test_rights_in_one_namespace_do_not_reach_another(operator: OperatorDriver) 
         "roleRef": {"kind": "Role", "name": "bob", "apiGroup": group},
     }
     items = [{**common, "kind": "Role", "rules": [rule]}, {**common, "kind": "RoleBinding", **binding}]
-    operator.kubectl("apply", "--validate=false", "-f", "-", given={"apiVersion": "v1", "kind": "List", "items": items})
+    operator.kubectl("apply", "-f", "-", given={"apiVersion": "v1", "kind": "List", "items": items})
 
     def apply(**spec: Any) -> str:
         resource = experiment_resource({"name": "tried", "namespace": "default"}, {"steps": [step()], **spec})
-        return operator.kubectl(
-            "--as", "bob", "create", "--validate=false", "--dry-run=server", "-f", "-", given=resource
-        )
+        return operator.kubectl("--as", "bob", "create", "--dry-run=server", "-f", "-", given=resource)
 
     assert "created" in apply(targetPods={"selector": {"app": "a"}})
     with pytest.raises(AssertionError, match="bob may not create ChaosOrchestrations in the namespace shop"):

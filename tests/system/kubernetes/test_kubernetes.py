@@ -110,8 +110,7 @@ def test_without_the_right_to_write_its_status_nothing_begins_and_nothing_is_for
 def test_an_outage_of_the_api_server_ends_no_experiment(operator: OperatorDriver) -> None:
     operator.apply("through", seconds=600)
     task = operator.wait("through", "Running")["taskId"]
-    operator.api.kill_core()
-    operator.api.start_core()
+    operator.api.restart()
     operator.apply("after", **NO_TARGETS_SPEC)
     start = time.monotonic()
     operator.wait("after", "Completed", 60)
@@ -203,5 +202,5 @@ def test_each_overlay_is_accepted_whole(operator: OperatorDriver) -> None:
             # The existing webhook points at the tests' operator.
             if item["kind"] == "MutatingWebhookConfiguration":
                 item["metadata"]["name"] += "-as-shipped"
-        output = operator.kubectl("apply", "--validate=false", "--dry-run=server", "-f", "-", given=documents)
+        output = operator.kubectl("apply", "--dry-run=server", "-f", "-", given=documents)
         assert len(re.findall(r"\(server dry run\)", output)) == len(documents["items"])

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 
 import pytest
 
-from tests.support.real_kubernetes.pod_cluster import PodCluster, missing_pod_cluster_requirement
+from tests.support.real_kubernetes.pod_cluster import PodCluster, missing_pod_cluster_requirement, pod_cluster
 from tests.support.real_kubernetes.pod_shop import PodShop
 
 
@@ -14,13 +15,9 @@ from tests.support.real_kubernetes.pod_shop import PodShop
 def pods(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
     """Provide a complete Kubernetes cluster with three voters, an observer on its node, and two operators."""
     require(not missing_pod_cluster_requirement(), missing_pod_cluster_requirement())
-    cluster = PodCluster(tmp_path_factory.mktemp("pods"))
-    try:
-        cluster.start()
-        cluster.install()
+    with pod_cluster(tmp_path_factory.mktemp("pods")) as cluster:
+        cluster.install_with_helm()
         yield cluster
-    finally:
-        cluster.end()
 
 
 @pytest.fixture(scope="session")
@@ -29,3 +26,10 @@ def shop(pods: PodCluster) -> PodShop:
     pod_shop = PodShop(pods)
     pod_shop.start()
     return pod_shop
+
+
+@pytest.fixture
+def cleanup() -> Iterator[ExitStack]:
+    """Provide a stack of callbacks that restore the shared cluster after the test."""
+    with ExitStack() as stack:
+        yield stack

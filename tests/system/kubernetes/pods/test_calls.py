@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 
 import pytest
 import yaml
@@ -12,12 +11,14 @@ import yaml
 from raftchaos.identity.certificates import create_server_certificate
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import ROOT
-from tests.support.real_kubernetes.pod_cluster import HOST_MOUNTS, PROVIDER_ADDRESS, Json, PodCluster
+from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, pod_experiment
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
-HOST = "api.stripe.com"
+HOST = f"provider.{NAMESPACE}.svc.cluster.local"
 CHECKOUT = {"targetPods": {"selector": {"app": "checkout"}}}
 SERVE = """
 import http.server, os, ssl
@@ -37,25 +38,36 @@ context.load_cert_chain("/tmp/own.pem")
 server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
 server.serve_forever()"""
 CHECKOUT_PROGRAM = f"""{SERVE}
-import requests
-pool = requests.Session()
-Handler.status = lambda _: pool.get("https://{HOST}/charges", timeout=2).status_code
+import http.client, select
+idle_connections = []
+def call_provider(_):
+    try:
+        connection = idle_connections.pop()
+    except IndexError:
+        connection = http.client.HTTPSConnection("{HOST}", timeout=2)
+    if connection.sock and select.select([connection.sock], [], [], 0)[0]:
+        connection.close()  # The other side has closed it, and the next request connects again.
+    connection.request("GET", "/charges")
+    response = connection.getresponse()
+    response.read()
+    idle_connections.append(connection)
+    return response.status
+Handler.status = call_provider
 server.serve_forever()"""
 """A server that responds with the provider's status, and keeps its connection to the provider open."""
 
 
 def patch_of_the_guide() -> Json:
-    """Return the guide's patch, adapted to this machine's programs and to the CA of the test's provider."""
+    """Return the guide's patch, adapted to the name and the CA of the test's provider."""
     text = (ROOT / "docs" / "how-to" / "payment-provider.md").read_text()
     patch: Json = yaml.safe_load(
         next(block for block in re.findall(r"```yaml\n(.*?)```", text, re.S) if "initC" in block)
     )
     spec = patch["spec"]["template"]["spec"]
     (init,) = spec["initContainers"]
-    init["image"] = "localhost/host:1"
-    init["env"] = [{"name": "PATH", "value": f"{sys.prefix}/bin"}, {"name": "PYTHONPATH", "value": str(ROOT)}]
-    init["volumeMounts"] += [{"name": name, "mountPath": str(at), "readOnly": True} for name, at in HOST_MOUNTS.items()]
-    init["volumeMounts"].append({"name": "public", "mountPath": "/etc/ssl/certs"})  # This image has no CAs.
+    init["image"] = RAFTCHAOS_IMAGE
+    init["command"][-1] = HOST
+    init["volumeMounts"].append({"name": "public", "mountPath": "/etc/ssl/certs"})
     spec["volumes"].append({"name": "public", "configMap": {"name": "public"}})
     return patch
 
@@ -63,14 +75,14 @@ def patch_of_the_guide() -> Json:
 def test_a_pod_sees_its_provider_fail(shop: PodShop, pods: PodCluster) -> None:
     key, certificate = (pem.decode() for pem in create_server_certificate([HOST]))
     metadata = {"name": "public", "namespace": NAMESPACE}
-    shop.apply(
+    pods.apply(
         {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"ca-certificates.crt": certificate}}
     )
-    shop.serve("provider", PROVIDER_ADDRESS, 443)
+    shop.serve("provider", 443)
     provider = {"readinessProbe": None, "env": [{"name": "OWN", "value": key + certificate}]}
-    shop.deploy("provider", 1, container={**provider, "command": [sys.executable, "-c", PROVIDER_PROGRAM]})
-    checkout = {"name": "checkout", "readinessProbe": None, "command": [sys.executable, "-c", CHECKOUT_PROGRAM]}
-    shop.deploy("checkout", 1, container=checkout, hostAliases=[{"ip": PROVIDER_ADDRESS, "hostnames": [HOST]}])
+    shop.deploy("provider", 1, container={**provider, "command": ["python3", "-c", PROVIDER_PROGRAM]})
+    checkout = {"name": "checkout", "readinessProbe": None, "command": ["python3", "-c", CHECKOUT_PROGRAM]}
+    shop.deploy("checkout", 1, container=checkout)
     step = {"name": "down", "scenario": "http_error", "durationSeconds": 60}
     step["parameters"] = {"calls": HOST, "statusCode": 503}
 

@@ -2,26 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
 
 from raftchaos.model.state.coverage import MissCause
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, pod_experiment
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
 _CONSENT = "raftchaos.io/chaos"
-
-
-@pytest.fixture
-def cleanup() -> Iterator[ExitStack]:
-    """Provide a stack of callbacks that restore the shared cluster after the test."""
-    with ExitStack() as stack:
-        yield stack
 
 
 def deploy_one_pod(shop: PodShop, pods: PodCluster, cleanup: ExitStack, app: str, grace_seconds: int = 1) -> None:
@@ -36,12 +29,11 @@ def ready_replicas(pods: PodCluster, namespace: str, deployment: str) -> int:
     return int(pods.read("-n", namespace, "deployment", deployment).get("status", {}).get("readyReplicas", 0))
 
 
-def forbid_evictions(shop: PodShop, pods: PodCluster, cleanup: ExitStack, namespace: str, selector: Json) -> None:
+def forbid_evictions(pods: PodCluster, cleanup: ExitStack, namespace: str, selector: Json) -> None:
     """Create the disruption budget `keep`, which allows none of the selected pods to be evicted."""
-    version = "policy/v1" if "policy/v1" in pods.kubectl("api-versions").split() else "policy/v1beta1"
     metadata = {"name": "keep", "namespace": namespace}
     spec = {"minAvailable": 100, "selector": selector}
-    shop.apply({"apiVersion": version, "kind": "PodDisruptionBudget", "metadata": metadata, "spec": spec})
+    pods.apply({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata, "spec": spec})
     cleanup.callback(pods.kubectl, "-n", namespace, "delete", "poddisruptionbudget", "keep")
 
 
@@ -49,13 +41,13 @@ def test_an_experiment_in_another_namespace_does_not_hide_a_failure(
     shop: PodShop, pods: PodCluster, cleanup: ExitStack
 ) -> None:
     # The failing experiment gets the new namespace, which the faults of earlier tests cannot have reached either.
-    shop.apply(
+    pods.apply(
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "bank", "annotations": {_CONSENT: "enabled"}}}
     )
     cleanup.callback(pods.kubectl, "delete", "namespace", "bank", "--wait=false")
     spec = {**pods.read("-n", NAMESPACE, "deployment", "web")["spec"], "replicas": 1}
     metadata = {"name": "web", "namespace": "bank"}
-    shop.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec})
+    pods.apply({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": spec})
     wait_until(lambda: ready_replicas(pods, "bank", "web") == 1, 60, "the pod in the new namespace is ready", 0.2)
     (pod,) = pods.read("-n", "bank", "pods")["items"]
 
@@ -79,9 +71,8 @@ def test_a_pod_that_is_being_deleted_does_not_count_as_ready(
     # The server is the container's first process and ignores SIGTERM, so the pod keeps the condition `Ready` for its
     # whole grace period. The cordon keeps a replacement from starting.
     deploy_one_pod(shop, pods, cleanup, "lingering", grace_seconds=60)
-    (node,) = (node["metadata"]["name"] for node in pods.read("nodes")["items"])
-    pods.kubectl("cordon", node)
-    cleanup.callback(pods.kubectl, "uncordon", node)
+    pods.kubectl("cordon", pods.node_name)
+    cleanup.callback(pods.kubectl, "uncordon", pods.node_name)
     selector = {"app": "lingering"}
     probe = {
         "name": "one is ready",
@@ -102,10 +93,10 @@ def test_a_drain_that_a_disruption_budget_blocks_is_inconclusive(
 ) -> None:
     cleanup.callback(shop.wait_served, "web", 2)
     deploy_one_pod(shop, pods, cleanup, "guarded")
-    forbid_evictions(shop, pods, cleanup, NAMESPACE, {"matchLabels": {"app": "guarded"}})
+    forbid_evictions(pods, cleanup, NAMESPACE, {"matchLabels": {"app": "guarded"}})
     # Keep the voters and operators in place, so that no election interrupts the run. The `web` pods are evicted.
     all_pods = {"matchExpressions": [{"key": "no-such-label", "operator": "DoesNotExist"}]}
-    forbid_evictions(shop, pods, cleanup, "raftchaos", all_pods)
+    forbid_evictions(pods, cleanup, "raftchaos", all_pods)
     (node,) = (node["metadata"] for node in pods.read("nodes")["items"])
     if _CONSENT not in node.get("annotations", {}):
         pods.kubectl("annotate", "node", node["name"], f"{_CONSENT}=enabled")

@@ -9,12 +9,12 @@ import pytest
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import ROOT
-from tests.support.real_kubernetes.pod_cluster import SHOP_ADDRESS, PodCluster
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import PodShop
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
 
-STEADY = {"name": "up", "type": "tcp", "parameters": {"address": f"{SHOP_ADDRESS}:80"}, "failureThreshold": 1}
+STEADY = {"name": "up", "type": "tcp", "parameters": {"address": "web.shop:80"}, "failureThreshold": 1}
 
 WATCH = """
 exec 3< <(kubectl -n shop get chaos --watch --no-headers --request-timeout=170s 2> /dev/null)
@@ -55,9 +55,10 @@ def test_nothing_is_lost_or_run_twice_when_components_die_in_any_phase(pods: Pod
     kill = ("-n", "raftchaos", "delete", "pod", "--force", "--wait=false")
     pods.kubectl(*kill, leader)
     pods.kubectl(*kill, "-l", "app.kubernetes.io/name=raftchaos-operator")
-    pods.restart("apiserver")
+    if pods.local_node is not None:
+        pods.local_node.kill_api_server()
 
-    wait_until(lambda: pods.answers("get", "chaos"), 120, "the API server answers")
+    wait_until(lambda: pods.succeeds("get", "chaos"), 120, "the API server answers")
     pods.wait_ready()
     pods.kubectl("wait", "chaos/recovering", "chaos/applied", "--for=condition=Complete", "--timeout=2m")
     pods.kubectl("wait", "chaos/deleted", "--for=delete", "--timeout=60s")

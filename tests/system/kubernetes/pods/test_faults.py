@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import json
+from contextlib import ExitStack
 
 import pytest
 
 from tests.support.processes.cluster_driver import ApiError, wait_until
-from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop, pod_experiment
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
@@ -70,7 +72,7 @@ def test_one_pod_does_not_answer_while_the_fault_is_on(shop: PodShop, scenario: 
 
 def test_pods_are_chosen_by_their_name_and_by_their_node(shop: PodShop, pods: PodCluster) -> None:
     name = f"{NAMESPACE}/{max(shop.pods('web'))}"
-    (node,) = (node["metadata"]["name"] for node in pods.read("nodes")["items"])
+    node = pods.node_name
 
     def preview(**target: object) -> Json:
         document = pod_experiment([step("partition")], targetPods=target)
@@ -84,8 +86,9 @@ def test_pods_are_chosen_by_their_name_and_by_their_node(shop: PodShop, pods: Po
         shop.submit(step("partition"), targetPods={"selector": {"app": "web"}, "nodeSelector": {"zone": "eu-9"}})
 
 
-def test_one_of_the_containers_of_a_pod_does_not_answer(shop: PodShop) -> None:
+def test_one_of_the_containers_of_a_pod_does_not_answer(shop: PodShop, pods: PodCluster, cleanup: ExitStack) -> None:
     shop.deploy("two", 1, ports=(8080, 8081))
+    cleanup.callback(pods.kubectl, "-n", NAMESPACE, "delete", "deployment", "two")
     shop.wait_served("two", 1)
     (pod,) = shop.pods("two").values()
     task = shop.submit(step("process_pause"), targetPods={"selector": {"app": "two"}, "container": "on-8081"})
@@ -96,7 +99,7 @@ def test_one_of_the_containers_of_a_pod_does_not_answer(shop: PodShop) -> None:
 
 
 def test_a_run_completes_if_its_pod_is_deleted_during_the_fault(shop: PodShop, pods: PodCluster) -> None:
-    task = shop.submit(step("partition", 8))
+    task = shop.submit(step("partition", 6))
     chosen = shop.wait_on(task)
     shop.served("web")
     pods.kubectl("-n", NAMESPACE, "delete", "pod", chosen.partition("/")[2], "--grace-period=0", "--force")
@@ -156,14 +159,6 @@ def test_a_pod_in_the_network_of_its_node_has_no_faults_of_the_network(shop: Pod
     shop.wait_served("host", 1)
 
 
-def test_an_applied_experiment_targets_the_pods_of_its_namespace(shop: PodShop, pods: PodCluster) -> None:
-    pods.kubectl("apply", "-f", "-", given=json.dumps(pod_experiment([step("partition")])))
-    pods.kubectl("-n", NAMESPACE, "wait", "chaos/pods", "--for=jsonpath={.status.phase}=Running", "--timeout=30s")
-    wait_until(lambda: list(shop.served("web").values()).count(False) == 1, 20, "a pod is cut off", 0.2)
-    pods.kubectl("-n", NAMESPACE, "delete", "chaos/pods", "--timeout=30s")
-    shop.wait_served("web", 2)
-
-
 MEBI = 1024 * 1024
 
 
@@ -177,7 +172,7 @@ def small_pod(shop: PodShop) -> Json:
 
 def test_a_stressor_burns_the_cpu_time_of_a_pod(shop: PodShop, small_pod: Json) -> None:
     def throttled() -> int:
-        fields = (shop.group(small_pod, "cpu") / "cpu.stat").read_text().split()
+        fields = shop.read_cgroup_file(small_pod, "cpu.stat").split()
         return int(fields[fields.index("nr_throttled") + 1])
 
     before = throttled()
@@ -189,7 +184,7 @@ def test_a_stressor_burns_the_cpu_time_of_a_pod(shop: PodShop, small_pod: Json) 
 
 def test_a_stressor_holds_the_memory_of_a_pod(shop: PodShop, small_pod: Json) -> None:
     def used() -> int:
-        return int((shop.group(small_pod, "memory") / "memory.usage_in_bytes").read_text())
+        return int(shop.read_cgroup_file(small_pod, "memory.current"))
 
     before = used()
     task = shop.begin(step("memory_pressure", percent=80), targetPods={"selector": {"app": "small"}})
@@ -200,7 +195,7 @@ def test_a_stressor_holds_the_memory_of_a_pod(shop: PodShop, small_pod: Json) ->
 
 
 def test_a_stressor_ends_with_its_container(shop: PodShop, small_pod: Json) -> None:
-    task = shop.begin(step("cpu_load", 8), targetPods={"selector": {"app": "small"}})
+    task = shop.begin(step("cpu_load", 5), targetPods={"selector": {"app": "small"}})
     shop.kill(small_pod)
     wait_until(lambda: shop.restarts("small") == 1, 30, "the container was started again", 0.2)
     assert shop.wait_ended(task)["status"] == "completed"
@@ -209,9 +204,9 @@ def test_a_stressor_ends_with_its_container(shop: PodShop, small_pod: Json) -> N
 
 def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
     def filled() -> int:
-        return max(int(shop.run(pod, "du", "-sm", "/tmp").split()[0]) for pod in shop.pods("web").values())
+        return max(int(shop.run(pod, "busybox", "du", "-sm", "/tmp").split()[0]) for pod in shop.pods("web").values())
 
-    before = filled()  # The checkout is mounted at its own path, which may be below /tmp.
+    before = filled()
     fill = step("disk_fill", path="/tmp", bytes=64 * MEBI)
     with pytest.raises(ApiError, match="which holds /"):  # The volume is on the node's own disk.
         shop.submit(fill)
@@ -223,9 +218,10 @@ def test_a_stressor_fills_the_volume_of_a_pod(shop: PodShop) -> None:
 
 def test_the_ready_scenario_deletes_one_pod(shop: PodShop, pods: PodCluster) -> None:
     before = set(shop.pods("web"))
-    # Any verdict is acceptable.
-    run = "raftchaos scenario show pod-deleted | raftchaos run - --wait -o json || true"
-    final_view = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))
+    run = "raftchaos scenario show pod-deleted | raftchaos run - -o json"
+    (task,) = json.loads(pods.kubectl("-n", "raftchaos", "exec", "raftchaos-0", "--", "sh", "-c", run))["tasks"]
+    wait_until(lambda: before - set(shop.pods("web")), 60, "a pod is deleted", 0.3)
+    final_view = shop.end(task["id"])
     shop.wait_served("web", 2)
     assert len(before - set(shop.pods("web"))) == 1, final_view
 
@@ -261,32 +257,10 @@ def test_a_pod_fails_and_runs_again(shop: PodShop) -> None:
     assert set(shop.pods("web")) == names
 
 
-def test_too_few_ready_pods_end_an_experiment(shop: PodShop) -> None:
-    parameters = {"namespace": NAMESPACE, "selector": {"app": "web"}}
-    probe = {
-        "name": "two",
-        "type": "kubernetes",
-        "parameters": parameters,
-        "expect": {"readyAtLeast": 2},
-        "during": ["chaos"],
-        "timeoutSeconds": 10,
-    }
-    final_view = shop.wait_ended(shop.submit(step("pod_failure"), steadyState=[probe]))
-    assert final_view["status"] == "aborted"
-    assert "found 1 ready pods, expected at least 2" in final_view["reason"]
-    shop.wait_served("web", 2)
-
-
-def test_a_deployment_has_fewer_pods(shop: PodShop) -> None:
-    task = shop.submit(step("scale", replicas=0))
-    wait_until(lambda: not shop.pods("web"), 30, "there are no pods", 0.2)
-    shop.end(task)
-    shop.wait_served("web", 2)
-
-
 def test_the_changes_of_a_lost_node_are_reverted(shop: PodShop, pods: PodCluster) -> None:
     task = shop.submit(step("scale", replicas=0))
     shop.wait_on(task)
+    wait_until(lambda: not shop.pods("web"), 30, "there are no pods", 0.2)
     (note,) = pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
     shop.end(task)
     shop.wait_served("web", 2)
@@ -295,7 +269,7 @@ def test_the_changes_of_a_lost_node_are_reverted(shop: PodShop, pods: PodCluster
     pods.kubectl("-n", NAMESPACE, "scale", "deployment/web", "--replicas=0")
     for name, data in {"a-stranger": {"step": "{}"}, "left": note["data"]}.items():
         metadata = {"name": name, "namespace": "raftchaos-nodes", "labels": {"raftchaos.io/undo": "gone"}}
-        shop.apply({**note, "metadata": metadata, "data": data})
+        pods.apply({**note, "metadata": metadata, "data": data})
     shop.wait_served("web", 2)
     (remaining,) = pods.read("-n", "raftchaos-nodes", "configmaps", "-l", "raftchaos.io/undo")["items"]
     assert remaining["metadata"]["name"] == "a-stranger", "it is not removed: a person looks at it"
@@ -303,7 +277,7 @@ def test_the_changes_of_a_lost_node_are_reverted(shop: PodShop, pods: PodCluster
 
 
 def test_a_node_that_opts_in_is_drained(shop: PodShop, pods: PodCluster) -> None:
-    (node,) = (item["metadata"]["name"] for item in pods.read("nodes")["items"])
+    node = pods.node_name
     targets = {"targetPods": {"selector": {"app": "web"}}}
     pods.kubectl("annotate", "node", node, "raftchaos.io/chaos-")
     with pytest.raises(ApiError, match="does not allow faults"):
@@ -316,3 +290,4 @@ def test_a_node_that_opts_in_is_drained(shop: PodShop, pods: PodCluster) -> None
     assert shop.end(task)["steps"][0]["effects"][0]["evicted"] >= 2
     pods.kubectl("annotate", "node", node, "raftchaos.io/chaos-")
     shop.wait_served("web", 2)
+    pods.wait_ready()

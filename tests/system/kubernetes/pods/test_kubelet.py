@@ -2,28 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Final
 
 import pytest
 
-from tests.support.real_kubernetes.pod_cluster import Json
-from tests.support.real_kubernetes.pod_shop import PodShop
+from tests.support.real_kubernetes.control_plane import program
+from tests.support.real_kubernetes.images import ETCD_IMAGE, pack_static_program
+from tests.support.real_kubernetes.pod_cluster import PodCluster
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop
 
 pytestmark = pytest.mark.timeout(400, func_only=True)
 
-PAYMENTS = "10.96.0.40"
-FRONT = "10.96.0.41"
-
-_FRONT: Final = f"""
+_FRONT: Final = """
 import http.server, urllib.request
 
 class Front(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         status = 200
-        try:  # the home page shows no payments if there are none, but waits for them without end
-            urllib.request.urlopen("http://{PAYMENTS}/", timeout=4 if self.path == "/checkout" else None).read()
+        try:
+            urllib.request.urlopen("http://payments.shop/", timeout=4).read()
         except OSError:
-            status = 502 if self.path == "/checkout" else 200
+            status = 502
         self.send_response(status)
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -33,43 +35,29 @@ http.server.ThreadingHTTPServer(("", 8080), Front).serve_forever()
 
 
 @pytest.fixture(scope="module")
-def payments(shop: PodShop) -> str:
+def payments(shop: PodShop, pods: PodCluster) -> Iterator[str]:
     """Deploy two payment pods and a frontend that calls them."""
     liveness = {"livenessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1}}
     shop.deploy("payments", 2, container=liveness)
     frontend = {"command": ["python3", "-c", _FRONT], "readinessProbe": {"tcpSocket": {"port": 8080}}}
     shop.deploy("front", 1, container=frontend)
-    for name, address in (("payments", PAYMENTS), ("front", FRONT)):
-        shop.serve(name, address)
+    for name in ("payments", "front"):
+        shop.serve(name)
     shop.wait_served("payments", 2)
     shop.wait_served("front", 1)
-    return "payments"
-
-
-def run_slow_payments(shop: PodShop, payments: str, milliseconds: int, page: str, timeout: float) -> Json:
-    """Run an experiment that delays all payments while a probe requests a page of the frontend."""
-    parameters = {"url": f"http://{FRONT}{page}"}
-    probe = {"name": "up", "type": "http", "parameters": parameters, "timeoutSeconds": timeout, "intervalSeconds": 1}
-    return shop.wait_ended(
-        shop.submit(
-            {"name": "slow", "scenario": "latency", "durationSeconds": 25, "parameters": {"latencyMs": milliseconds}},
-            targetServices=[{"name": payments, "percent": 100}],
-            steadyState=[probe],
-        ),
-        180,
-    )
+    yield "payments"
+    pods.kubectl("-n", NAMESPACE, "delete", "deployment,service", "payments", "front")
 
 
 def test_a_caller_that_waits_long_enough_passes(shop: PodShop, payments: str) -> None:
-    ended = run_slow_payments(shop, payments, 2500, "/checkout", 10)
+    parameters = {"url": "http://front.shop/"}
+    probe = {"name": "up", "type": "http", "parameters": parameters, "timeoutSeconds": 10, "intervalSeconds": 1}
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": 15, "parameters": {"latencyMs": 1500}}
+    task = shop.submit(step, targetServices=[{"name": payments, "percent": 100}], steadyState=[probe])
+    ended = shop.wait_ended(task, 180)
     assert ended["verdict"] == "passed", ended
     assert "not_ready_ms" not in ended["steps"][0]["effects"][0], ended
     assert shop.restarts(payments) == 0
-
-
-def test_a_caller_without_a_timeout_fails(shop: PodShop, payments: str) -> None:
-    ended = run_slow_payments(shop, payments, 15_000, "/home", 2)
-    assert ended["verdict"] == "failed", ended
 
 
 def test_a_client_with_the_address_of_the_kubelet_is_affected(shop: PodShop, payments: str) -> None:
@@ -79,3 +67,19 @@ def test_a_client_with_the_address_of_the_kubelet_is_affected(shop: PodShop, pay
     effect = shop.end(task)["steps"][0]["effects"][0]
     assert effect["touched"] >= 2
     assert "not_ready_ms" not in effect, effect
+
+
+def test_grpc_probes_are_spared(shop: PodShop, pods: PodCluster, cleanup: ExitStack, tmp_path: Path) -> None:
+    url = "http://0.0.0.0:8080"
+    command = ["etcd", "--data-dir=/tmp/data", f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
+    pods.import_image(pack_static_program(tmp_path, ETCD_IMAGE, program("etcd"), command))
+    probe = {"grpc": {"port": 8080}, "periodSeconds": 1, "timeoutSeconds": 2, "failureThreshold": 1}
+    shop.deploy("store", 1, container={"image": ETCD_IMAGE, "command": None, "readinessProbe": probe})
+    cleanup.callback(pods.kubectl, "-n", NAMESPACE, "delete", "deployment", "store")
+    pods.kubectl("-n", NAMESPACE, "rollout", "status", "deployment/store", "--timeout=60s")
+
+    step = {"name": "slow", "scenario": "latency", "durationSeconds": 6, "parameters": {"latencyMs": 5000}}
+    final_view = shop.wait_ended(shop.submit(step, targetPods={"selector": {"app": "store"}, "port": 8080}))
+
+    (effect,) = final_view["steps"][0]["effects"]
+    assert (final_view["status"], effect["touched"], "not_ready_ms" in effect) == ("completed", 0, False), final_view

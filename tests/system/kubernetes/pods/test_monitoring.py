@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import json
 import shutil
+import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlencode
+from urllib.request import urlopen
 
 import pytest
 import yaml
 
 from grafana.source import kubernetes
 from grafana.source.__main__ import FOLDER
+from raftchaos.faults.network import netns
 from tests.support.dashboards import lint
 from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
-from tests.support.real_kubernetes.pod_cluster import Json, PodCluster
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster
 from tests.system.dashboards.scraping import SHIPPED
 
 pytestmark = pytest.mark.timeout(300, func_only=True)
@@ -29,7 +34,6 @@ class Prometheus:
     """A Prometheus server that runs on the Kubernetes node."""
 
     def __init__(self, pods: PodCluster) -> None:
-        self._pods = pods
         folder = pods.root / "prometheus"
         folder.mkdir()
         pods.wait_ready()
@@ -47,18 +51,27 @@ class Prometheus:
         token = pods.peer("token", "create", "prometheus", "--role", "viewer").partition("@")[0]
         peers["authorization"]["credentials_file"] = _file(folder / "token", token)
         config = _file(folder / "prometheus.yml", yaml.safe_dump(settings))
-        command = f"prometheus --config.file={config} --storage.tsdb.path={folder}/data"
-        self._pid = pods.run("bash", "-c", f"setsid {command} > {folder}/log 2>&1 < /dev/null & echo $!").strip()
+        self._network = pods.node_network()
+        # Like a pod, it must resolve the voters' names with the cluster's DNS.
+        resolver = _file(folder / "resolv.conf", Path(f"/proc/{pods.node_peer_pid()}/root/etc/resolv.conf").read_text())
+        with_resolver = ["unshare", "--mount", "sh", "-ec", 'mount --bind "$0" /etc/resolv.conf; exec "$@"', resolver]
+        command = [*with_resolver, "prometheus", f"--config.file={config}", f"--storage.tsdb.path={folder}/data"]
+        with (folder / "log").open("wb") as log:
+            self._process = netns.call_in(self._network, lambda: subprocess.Popen(command, stdout=log, stderr=log))
 
     def query(self, expression: str) -> list[Any]:
-        """Return the current result of an expression, or an empty list while the server starts."""
-        query = ("curl", "-sG", "--data-urlencode", f"query={expression}", "http://127.0.0.1:9090/api/v1/query")
-        body = self._pods.run("bash", "-c", '"$@" || true', "-", *query)
-        results: list[Any] = json.loads(body)["data"]["result"] if body.startswith("{") else []
-        return results
+        """Return the current result of an expression. Raises `OSError` while the server starts."""
+
+        def request() -> list[Any]:
+            with urlopen(f"http://127.0.0.1:9090/api/v1/query?{urlencode({'query': expression})}", timeout=10) as body:
+                results: list[Any] = json.load(body)["data"]["result"]
+                return results
+
+        return netns.call_in(self._network, request)
 
     def close(self) -> None:
-        self._pods.run("kill", "-9", self._pid)
+        self._process.kill()
+        self._process.wait(10)
 
 
 def _discovered_targets(pods: PodCluster, namespace: str) -> Iterator[Json]:

@@ -1,0 +1,116 @@
+"""Tests of the life cycle of an installation. They run last, because they replace its pods and finally remove it."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from raftchaos.faults.network import netns
+from tests.support.kubernetes_experiments import apply_partition
+from tests.support.processes.cluster_driver import wait_until
+from tests.support.real_kubernetes.images import UPGRADED_IMAGE
+from tests.support.real_kubernetes.kubectl import Json
+from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
+from tests.support.real_kubernetes.pod_shop import PodShop
+
+pytestmark = pytest.mark.timeout(600, func_only=True)
+
+VOTERS = ("raftchaos-0", "raftchaos-1", "raftchaos-2")
+
+
+def run_experiment(pods: PodCluster, name: str) -> str:
+    """Run a short experiment, which needs an operator, a quorum and the node's peer, and return its task's ID."""
+    pods.kubectl("delete", "chaos", name, "--ignore-not-found")
+    apply_partition(pods, name, seconds=1)
+    pods.kubectl("wait", f"chaos/{name}", "--for=condition=Complete", "--timeout=2m")
+    status = pods.read("chaos", name)["status"]
+    assert status["phase"] == "Completed", status
+    return str(status["taskId"])
+
+
+def task_ids(pods: PodCluster) -> set[str]:
+    return {task["id"] for task in json.loads(pods.peer("task", "list", "-o", "json"))["tasks"]}
+
+
+def own_pods(pods: PodCluster) -> list[Json]:
+    """Return the pods of all peers and operators that are not terminating."""
+    selector = "app.kubernetes.io/name in (raftchaos, raftchaos-operator, raftchaos-node)"
+    selected_pods = pods.read("pods", "-A", "-l", selector)["items"]
+    return [pod for pod in selected_pods if "deletionTimestamp" not in pod["metadata"]]
+
+
+def wait_replaced(pods: PodCluster, old_uid: str, voter: str) -> None:
+    """Wait until a voter has a new pod that is ready."""
+
+    def has_new_pod() -> bool:
+        uid = pods.kubectl("-n", "raftchaos", "get", "pod", voter, "--ignore-not-found", "-o=jsonpath={.metadata.uid}")
+        return uid not in ("", old_uid)
+
+    wait_until(has_new_pod, 120, f"{voter} has a new pod", 0.5)
+    pods.kubectl("-n", "raftchaos", "wait", f"pod/{voter}", "--for=condition=Ready", "--timeout=2m")
+
+
+@pytest.fixture(scope="module")
+def earlier_task(pods: PodCluster) -> str:
+    """Provide the ID of a task that the cluster must remember until it is removed."""
+    return run_experiment(pods, "earlier")
+
+
+def test_each_voter_returns_after_an_eviction(pods: PodCluster, earlier_task: str) -> None:
+    for voter in VOTERS:
+        old_uid = pods.read("-n", "raftchaos", "pod", voter)["metadata"]["uid"]
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": voter}}
+        pods.kubectl("-n", "raftchaos", "wait", "pdb/raftchaos", "--for=jsonpath={.status.disruptionsAllowed}=1")
+        path = f"/api/v1/namespaces/raftchaos/pods/{voter}/eviction"
+        pods.kubectl("create", "--raw", path, "-f", "-", given=json.dumps(eviction))
+        wait_replaced(pods, old_uid, voter)
+    assert earlier_task in task_ids(pods)
+
+
+def test_the_cluster_returns_after_the_loss_of_all_voters(pods: PodCluster, earlier_task: str) -> None:
+    old_pods = pods.read("-n", "raftchaos", "pods", *VOTERS)["items"]
+    # Without the group's rights on the root of a volume, the kubelet applies `fsGroup` to all its files again.
+    Path(f"/proc/{container_pid(old_pods[0])}/root/data").chmod(0o700)
+    pods.kubectl("-n", "raftchaos", "delete", "pod", *VOTERS, "--now", "--wait=false")
+    for pod in old_pods:
+        wait_replaced(pods, pod["metadata"]["uid"], pod["metadata"]["name"])
+    assert earlier_task in task_ids(pods)
+
+
+def test_an_upgrade_replaces_all_pods_and_keeps_the_tasks(pods: PodCluster, earlier_task: str) -> None:
+    pods.upgrade_with_helm(UPGRADED_IMAGE)
+    assert [pod["spec"]["containers"][0]["image"] for pod in own_pods(pods)] == [UPGRADED_IMAGE] * 6
+    assert {earlier_task, run_experiment(pods, "upgraded")} <= task_ids(pods)
+
+
+def test_a_reinstallation_continues_with_the_data_that_helm_left(pods: PodCluster, earlier_task: str) -> None:
+    pods.run("helm", "uninstall", "chaos", "-n", "raftchaos", "--wait", "--cascade=foreground")
+    assert not own_pods(pods)
+    pods.install_with_helm()
+    assert {earlier_task, run_experiment(pods, "reinstalled")} <= task_ids(pods)
+
+
+def test_a_removal_amid_an_experiment_leaves_nothing(pods: PodCluster, shop: PodShop) -> None:
+    node_network = pods.node_network()
+    apply_partition(pods, "last", seconds=600)
+
+    def node_firewall() -> str:
+        return netns.call_in(node_network, lambda: subprocess.check_output(["nft", "list", "tables"], text=True))
+
+    wait_until(lambda: "raftchaos" in node_firewall(), 60, "the fault is active", 0.2)
+    pods.remove()
+    kinds = "namespaces,crd,clusterroles,clusterrolebindings,mutatingwebhookconfigurations"
+    assert "raftchaos" not in pods.kubectl("get", kinds, "-o", "name")
+    assert "raftchaos" not in node_firewall()
+    shop.wait_served("web", 2)
+
+
+def test_kustomize_installs_a_new_cluster_after_the_removal(pods: PodCluster, earlier_task: str) -> None:
+    """The node's peer joins the new cluster only if the removal has also deleted its data."""
+    pods.install_with_kustomize()
+    task = run_experiment(pods, "new")
+    assert task in task_ids(pods)
+    assert earlier_task not in task_ids(pods)
