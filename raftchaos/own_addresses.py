@@ -56,7 +56,8 @@ def true_destination(host: str, port: int) -> tuple[str, int] | tuple[str, int, 
     """
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as udp_socket:
         udp_socket.connect((host, port))  # Connecting a UDP socket sends nothing.
-        return udp_socket.getpeername()
+        destination: tuple[str, int] | tuple[str, int, int, int] = udp_socket.getpeername()
+    return destination
 
 
 def _parse_ip(host: str) -> _IpAddress:
