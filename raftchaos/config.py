@@ -51,6 +51,7 @@ _MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
 _PROJECT_DIGEST_DIGITS: Final = 16
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"
+TOXIPROXY_TOKEN_VARIABLE: Final = "TOXIPROXY_AUTH_TOKEN"
 LOG_LEVELS: Final = ("debug", "info", "warning", "error")
 LOG_FORMATS: Final = ("console", "json")
 
@@ -59,7 +60,8 @@ LOG_FORMATS: Final = ("console", "json")
 class PeerSettings:
     """The complete, validated settings of a peer.
 
-    Each field has a flag and a config key of the same name. Addresses have the form `HOST:PORT`.
+    Each field except `toxiproxy_token` has a flag and a config key of the same name. Addresses have the form
+    `HOST:PORT`.
     """
 
     name: str
@@ -96,6 +98,8 @@ class PeerSettings:
     """The networks (in CIDR notation) from which /metrics can be read without a token."""
     toxiproxy_listen: str | None = None
     """The address of the API that emulates Toxiproxy, or None to disable that API."""
+    toxiproxy_token: str = field(default="", repr=False)
+    """The bearer token that this API requires, or empty for none. Like Toxiproxy, the peer reads it from a variable."""
     plugins: Path | None = None
     """The directory of executables that experiments may use as faults and probes, or None to allow none."""
     secrets: Path | None = None
@@ -118,7 +122,11 @@ class PeerSettings:
         return frozenset(parse_address(address, any_port=True)[1] for address in addresses if address)
 
 
-_TYPE_NAMES_BY_KEY: Final = {setting.name.replace("_", "-"): str(setting.type) for setting in fields(PeerSettings)}
+_TYPE_NAMES_BY_KEY: Final = {
+    setting.name.replace("_", "-"): str(setting.type)
+    for setting in fields(PeerSettings)
+    if setting.name != "toxiproxy_token"
+}
 SETTING_KEYS: Final = tuple(_TYPE_NAMES_BY_KEY)
 
 
@@ -145,6 +153,7 @@ def peer_settings(
 
     entries = (*(config or {}).items(), *flags.items())
     values = {key: value for key, value in entries if value not in (None, "", (), [])}
+    values["toxiproxy-token"] = os.environ.get(TOXIPROXY_TOKEN_VARIABLE, "")
     name = values.setdefault("name", default_name())
     check_name(name, "--name")
     # Compute the default directory only when needed, because doing so fails for a user without a home directory.
@@ -202,10 +211,17 @@ def _check_toxiproxy(settings: PeerSettings) -> None:
             f"--toxiproxy-listen {settings.toxiproxy_listen} is already used by another option; it needs a separate "
             "port"
         )
-    if not settings.insecure and not is_loopback(host):
+    token = settings.toxiproxy_token
+    if not token.isprintable() or token != token.strip():
+        raise UsageError(
+            f"found a control character or a surrounding space in {TOXIPROXY_TOKEN_VARIABLE}, expected a token that "
+            "clients can send in a header",
+            hint="if the value comes from a file, remove its final line break",
+        )
+    if not (token or settings.insecure or is_loopback(host)):
         raise UsageError(
             f"found the host {host} for --toxiproxy-listen, expected a loopback address such as 127.0.0.1",
-            hint="this API has no authentication, so exposing it to other machines requires --insecure",
+            hint=f"to expose this API to other machines, set {TOXIPROXY_TOKEN_VARIABLE} to a token for its clients",
         )
 
 

@@ -29,7 +29,7 @@ from raftchaos.config import (
 @click.option(
     "--toxiproxy-listen",
     metavar="HOST:PORT",
-    help="Address for toxiproxy's API; default: off. Loopback only, because its clients cannot authenticate.",
+    help="Address for toxiproxy's API; default: off. Loopback only, unless TOXIPROXY_AUTH_TOKEN is set.",
 )
 @click.option(
     "--advertise", metavar="HOST", help="Host at which other peers reach this one; default: the host of --listen."

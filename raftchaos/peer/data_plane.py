@@ -98,7 +98,7 @@ class DataPlane:
         toxiproxy_backend = PeerToxiproxyBackend(
             self.proxies, self.toxics, used_by_task=lambda target: agent().uses_target(target)
         )
-        self.toxiproxy = ToxiproxyServer(toxiproxy_backend, self.toxics)
+        self.toxiproxy = ToxiproxyServer(toxiproxy_backend, self.toxics, token=settings.toxiproxy_token)
 
     def background_tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the coroutines that must run for the lifetime of the peer."""

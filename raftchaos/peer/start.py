@@ -15,7 +15,7 @@ from typing import Final
 
 from raftchaos import logs
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.config import PeerSettings
+from raftchaos.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
 from raftchaos.files import is_locked
@@ -37,7 +37,9 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
     Raises:
         RaftchaosError: If an error stops the peer.
     """
-    token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")  # Remove it first, so that no child process inherits it.
+    # Remove the tokens first, so that no child process inherits them.
+    token_text = os.environ.pop(JOIN_TOKEN_VARIABLE, "")
+    os.environ.pop(TOXIPROXY_TOKEN_VARIABLE, None)
     spawn.reset_inherited_state()
     logs.set_up(settings.log_level, settings.log_format, settings.name)
     try:

@@ -42,7 +42,7 @@ class PeerToxiproxyBackend:
         return len(self._proxies.names())
 
     async def proxies_with_stats(self) -> Sequence[ProxyRecord]:
-        """Return all proxies with their statistics. This API has no authentication, so it sees no temporary proxy."""
+        """Return all proxies with their statistics. This API may be open to all, so it sees no temporary proxy."""
         return [proxy for proxy in await self._proxies.records() if not proxy.is_temporary]
 
     async def add(self, name: str, listen: str, upstream: str, *, called: str, keep: bool) -> ProxyRecord:

@@ -323,7 +323,7 @@ class ProxyCollection:
         ):
             raise Refused(
                 f"the proxy {proxy} uses TLS, so its toxics must not contain free text, but the attribute "
-                f"{text_attributes[0]} does; this API has no authentication, so use `raftchaos fault inject`"
+                f"{text_attributes[0]} does; use `raftchaos fault inject` instead of this API"
             )
         if toxic.key in self._faults.active_keys():
             await self._faults.replace_all(toxic.key, toxic.faults())

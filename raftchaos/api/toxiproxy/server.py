@@ -18,6 +18,7 @@ from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
+from raftchaos.config import TOXIPROXY_TOKEN_VARIABLE
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
@@ -40,7 +41,9 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 class ToxiproxyServer:
     """The server for toxiproxy's API in one *peer* (raftchaos process). It can be started and stopped only once."""
 
-    def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend) -> None:
+    def __init__(self, proxies: ToxiproxyBackend, faults: UnmanagedFaultBackend, *, token: str = "") -> None:
+        """Create the server. Unless `token` is empty, every request must present it as a bearer token (RFC 6750)."""
+        self._token = token
         self._collection = ProxyCollection(proxies, faults)
         self._listener = HttpServer(self._add_request_id)
         self._hosts = {socket.gethostname().lower()}
@@ -93,7 +96,7 @@ class ToxiproxyServer:
         return response
 
     async def _handle(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Reject browsers, call the handler, and convert its errors to toxiproxy's format."""
+        """Reject browsers and wrong tokens, call the handler, and convert its errors to toxiproxy's format."""
         if request.headers.get("User-Agent", "").startswith(BROWSER_USER_AGENT_PREFIX) or "Origin" in request.headers:
             return web.Response(text="User agent not allowed\n", status=403)
         try:
@@ -102,8 +105,9 @@ class ToxiproxyServer:
             local_address, *_ = request.get_extra_info("sockname", ("",))
             if is_loopback(local_address):
                 check_same_origin(request, self._hosts)
-            # When it must drop connections, the listener drops unauthenticated ones first. This API has no
-            # credentials, so mark every connection as authenticated.
+            if self._token and not _presents_token(request, self._token):
+                return _unauthorized_response()
+            # When it must drop connections, the listener drops unauthenticated ones first.
             self._listener.mark_authenticated(request, "")
             return await handler(request)
         except RaftchaosError as error:
@@ -171,6 +175,20 @@ class ToxiproxyServer:
     async def _delete_toxic(self, request: web.Request) -> web.Response:
         await self._collection.delete_toxic(*_proxy_and_toxic_names(request))
         return web.Response(status=204)
+
+
+def _presents_token(request: web.Request, token: str) -> bool:
+    scheme, _, credentials = request.headers.get("Authorization", "").partition(" ")
+    # A header may hold bytes that are not UTF-8, and `compare_digest` accepts only ASCII in strings.
+    presented_token = credentials.strip().encode(errors="surrogateescape")
+    return scheme.lower() == "bearer" and secrets.compare_digest(presented_token, token.encode())
+
+
+def _unauthorized_response() -> web.Response:
+    message = f"unauthorized: send the value of {TOXIPROXY_TOKEN_VARIABLE} as `Authorization: Bearer TOKEN`"
+    response = _error_response(message, 401)
+    response.headers["WWW-Authenticate"] = "Bearer"
+    return response
 
 
 def _proxy_name(request: web.Request) -> str:

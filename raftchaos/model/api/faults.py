@@ -190,7 +190,7 @@ class ProxyView(ApiResponse, frozen=True):
     problems: tuple[str, ...] = ()
     """The reasons why clients may be bypassing the proxies of the `cluster` range."""
     of_toxiproxy: bool = False
-    """Whether the addresses were set through the toxiproxy API, which has no authentication."""
+    """Whether the addresses were set through the toxiproxy API, which may be open to all local users."""
     temporary: bool = False
     """Whether the proxy exists only while the program runs whose connections it captures.
 

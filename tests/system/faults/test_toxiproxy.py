@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import http.client
 import itertools
+import json
 import socket
 import time
 from collections.abc import Iterator
@@ -28,6 +31,29 @@ def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:
     driver = ToxiproxyDriver(cluster)
     yield driver
     driver.close()
+
+
+def test_a_token_protects_every_route(api: ToxiproxyDriver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TOXIPROXY_AUTH_TOKEN", "s3cret")
+    peer = api.start()
+    proxy = json.dumps({"name": "web", "listen": "127.0.0.1:0", "upstream": api.upstream})
+
+    def status(method: str, path: str, authorization: str | None) -> int:
+        headers = {} if authorization is None else {"Authorization": authorization}
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", api.port, timeout=30)) as connection:
+            connection.request(method, path, proxy if method == "POST" else None, headers)
+            response = connection.getresponse()
+            assert (response.getheader("WWW-Authenticate") == "Bearer") == (response.status == 401)
+            return response.status
+
+    wait_until(lambda: status("GET", "/version", "Bearer s3cret") == 200, 60, "the API")
+    routes = [("GET", "/version"), ("GET", "/metrics"), ("POST", "/proxies"), ("POST", "/reset"), ("GET", "/unknown")]
+    for authorization in (None, "Bearer", "Bearer s3cre", "Bearer s3crets", "Basic s3cret", "s3cret", "Bearer \xff"):
+        assert {status(method, path, authorization) for method, path in routes} == {401}, authorization
+    assert status("GET", "/proxies/web", "Bearer s3cret") == 404
+    assert [status(method, path, "bearer s3cret") for method, path in routes] == [200, 200, 201, 204, 404]
+    assert peer.children()
+    assert not any("TOXIPROXY_AUTH_TOKEN" in child.environ() for child in peer.children())
 
 
 def test_each_toxic_does_what_its_clients_expect(api: ToxiproxyDriver) -> None:

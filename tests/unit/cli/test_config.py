@@ -172,6 +172,21 @@ def test_the_toxiproxy_api_listens_only_on_loopback_unless_the_peer_is_insecure(
         read_config(write_config(tmp_path, "toxiproxy-listen: 8474\n"))
 
 
+def test_a_token_from_the_environment_lets_the_toxiproxy_api_listen_anywhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    flags = {"toxiproxy-listen": "0.0.0.0:8474"}
+    monkeypatch.setenv("TOXIPROXY_AUTH_TOKEN", "s3cret")
+    assert peer_settings(flags).toxiproxy_token == "s3cret"
+    assert "s3cret" not in repr(peer_settings(flags))
+    with pytest.raises(InvalidDocument):
+        read_config(write_config(tmp_path, "toxiproxy-token: s3cret\n"))
+    for token, problem in (("", "loopback"), ("s3cret\n", "control character"), (" ", "surrounding space")):
+        monkeypatch.setenv("TOXIPROXY_AUTH_TOKEN", token)
+        with pytest.raises(UsageError, match=problem):
+            peer_settings(flags)
+
+
 NOTIFIERS = """\
 notifiers:
   - {name: pager, type: webhook, url: "https://example.com/hook", secret-file: /etc/pager.key}
