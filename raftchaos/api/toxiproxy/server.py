@@ -18,7 +18,6 @@ from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
-from raftchaos.config import TOXIPROXY_TOKEN_VARIABLE
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
@@ -185,8 +184,7 @@ def _presents_token(request: web.Request, token: str) -> bool:
 
 
 def _unauthorized_response() -> web.Response:
-    message = f"unauthorized: send the value of {TOXIPROXY_TOKEN_VARIABLE} as `Authorization: Bearer TOKEN`"
-    response = _error_response(message, 401)
+    response = _error_response("unauthorized: send the API's token as `Authorization: Bearer TOKEN`", 401)
     response.headers["WWW-Authenticate"] = "Bearer"
     return response
 
