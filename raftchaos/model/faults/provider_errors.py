@@ -11,9 +11,12 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 Provider = Literal["anthropic", "gemini", "openai", "s3", "stripe"]
+ModelProvider = Literal["anthropic", "gemini", "openai"]
+"""The providers that stream their responses as server-sent events."""
 
 _MESSAGE: Final = "raftchaos: this error was injected by an experiment"
 _TOO_MANY_REQUESTS: Final = 429
+_OVERLOADED_STATUSES: Final[Mapping[ModelProvider, int]] = {"anthropic": 529, "gemini": 503, "openai": 503}
 
 _ERROR_TYPES: Final[Mapping[Provider, Mapping[int, str]]] = {
     "anthropic": {
@@ -91,3 +94,26 @@ def provider_error_response(provider: Provider, status: int) -> ProviderErrorRes
     }
     headers = _RATE_LIMIT_HEADERS.get(provider, {}) if status == _TOO_MANY_REQUESTS else {}
     return ProviderErrorResponse("application/json", json.dumps(bodies[provider]), headers)
+
+
+def provider_error_event(provider: ModelProvider, status: int | None, path: str, sequence_number: int) -> str:
+    """Return the text with which a provider ends a stream of server-sent events that fails after its status 200.
+
+    Args:
+        status: The HTTP status that the error would have had before the stream began, or None for an overload.
+        path: The path of the request, because the APIs of one provider may differ in their format.
+        sequence_number: The number of events that precede the error.
+    """
+    body = provider_error_response(provider, status or _OVERLOADED_STATUSES[provider]).body
+    if provider == "anthropic":
+        return f"event: error\ndata: {body}\n\n"
+    if provider == "gemini":  # It appends the body of an error response, without the framing of an event.
+        return json.dumps(json.loads(body), indent=2) + "\n"
+    if "responses" not in path.split("/"):
+        return f"data: {body}\n\n"
+    # The Responses API nests the error, although its reference shows the fields at the top level
+    # (https://github.com/openai/openai-dotnet/issues/881).
+    error = json.loads(body)["error"]
+    error["code"] = error["code"] or error["type"]
+    event = {"type": "error", "sequence_number": sequence_number, "error": error}
+    return f"event: error\ndata: {json.dumps(event)}\n\n"

@@ -27,6 +27,7 @@ _WORDING_BY_CAUSE: Final = {
     MissCause.CERTIFICATE_REJECTED: _Wording("handshake", "in which the client refused the certificate of the proxy"),
     MissCause.HTTP2: _Wording("connection", "with HTTP/2, which this fault does not support"),
     MissCause.COMPRESSED_MESSAGE: _Wording("WebSocket message", "with compression"),
+    MissCause.CONTENT_CODING: _Wording("message", "with a compressed body that the proxy could not decode"),
     MissCause.AMBIGUOUS_HEAD: _Wording("message", "in a form that parsers interpret differently"),
     MissCause.AMBIGUOUS_LENGTH: _Wording("request", "after a message with an ambiguous length"),
     MissCause.AMBIGUOUS_LINE_BREAKS: _Wording("request", "after a message with ambiguous line breaks"),

@@ -34,6 +34,7 @@ class MissCause(StrEnum):
     CERTIFICATE_REJECTED = "distrusted"
     HTTP2 = "skipped_http2"
     COMPRESSED_MESSAGE = "skipped_deflate"
+    CONTENT_CODING = "unread_encoding"
     AMBIGUOUS_HEAD = "unchanged"
     AMBIGUOUS_LENGTH = "unfollowed_size"
     AMBIGUOUS_LINE_BREAKS = "unfollowed_lines"

@@ -31,25 +31,16 @@ from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
-from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, Toxic, TrafficFault
+from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, FaultResponse, Toxic, TrafficFault
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
-from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead
+from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead, accepting_decodable_codings
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
 from raftchaos.safe_regex import Glob
 
 _REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"
-_BODY_SPECIFIC_HEADERS: Final = (
-    b"Content-Encoding",
-    b"Content-MD5",
-    b"Digest",
-    b"Content-Digest",
-    b"ETag",
-    b"Content-Range",
-)
-"""The headers that describe a particular body. They become wrong when the body is replaced."""
 
 _HTTP_ONLY_MISSES: Final = frozenset(
     {
@@ -218,6 +209,11 @@ class HttpToxic(Toxic, Generic[HttpFaultT]):
         self._request_number += 1
         return self.fault.selects_request(self._connection_number, self._request_number, self.client, exchange)
 
+    def request_decodable_response(self, exchange: Exchange) -> None:
+        """Keep the server from choosing a coding that the proxy cannot decode, if the fault may select the response."""
+        if not self.fault.skips_call(exchange.call) and self.fault.match.matches_request(exchange.head):
+            exchange.head = accepting_decodable_codings(exchange.head)
+
 
 class EditSpec(NamedTuple):
     """The changes that a fault makes to an HTTP message."""
@@ -238,6 +234,10 @@ class EditSpec(NamedTuple):
     """
     corrupt_rate: float | None = None
     """The share of body bytes to corrupt, or None for no corruption. If set, the first byte is always corrupted."""
+    final_event: bytes = b""
+    """The content to send in place of the truncated rest of a stream of events."""
+    needs_decoding: bool = False
+    """Whether the changes refer to the content of a compressed body, so that it has to be decoded."""
 
 
 class SpecifiedEdit(Edit):
@@ -247,6 +247,7 @@ class SpecifiedEdit(Edit):
         super().__init__()
         self._call = call
         self.reads_body = (spec.body, spec.keep_bytes, spec.corrupt_rate) != (None, None, None)
+        self.needs_decoding = spec.needs_decoding and self.reads_body and spec.body is None
         self._toxic = toxic
         self._spec = spec
         self._counter = "responses" if direction == DOWNSTREAM else "requests"
@@ -271,8 +272,7 @@ class SpecifiedEdit(Edit):
             self._record_change(head.values(name) != [value])
             head.set(name, value)
         if spec.body is not None:
-            for name in _BODY_SPECIFIC_HEADERS:
-                head.remove(name)
+            head.remove_body_specific_headers()
             head.set_length(len(spec.body))
         if spec.keep_bytes is not None and spec.close_mode is None and head.length is not None:
             head.set_length(min(spec.keep_bytes, head.length))
@@ -302,11 +302,15 @@ class SpecifiedEdit(Edit):
     def _truncate_and_corrupt(self, data: bytes) -> bytes:
         """Truncate and corrupt the next piece of the body as the spec requires, and return the result."""
         spec = self._spec
+        if self.discards_rest:
+            return b""
         is_reverted = self._toxic.is_reverted
+        is_spared = is_reverted and (spec.close_mode is not None or bool(spec.final_event))
         event_bytes = self._events.consume(data)
-        if len(data) - event_bytes > self._bytes_left and not (is_reverted and spec.close_mode):
-            data = data[: event_bytes + self._bytes_left]
+        if len(data) - event_bytes > self._bytes_left and not is_spared:
+            data = data[: event_bytes + self._bytes_left] + spec.final_event
             self.close_mode = spec.close_mode
+            self.discards_rest = True
             self._record_change()
         self._bytes_left -= len(data) - event_bytes
         if spec.corrupt_rate is None or is_reverted or not data:
@@ -333,8 +337,14 @@ class HttpEditFault(HttpFault):
         """Return whether the fault can edit this kind of response."""
         return True
 
+    def edit_spec_for(self, request: RequestHead) -> EditSpec:
+        """Return the changes for the exchange that has this request."""
+        return self.edit_spec
+
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
-        toxic_class = ResponseEditToxic if self.direction == DOWNSTREAM else HttpEditToxic
+        if self.direction != DOWNSTREAM:
+            return HttpEditToxic(self, connection_number, client)
+        toxic_class = ResponseContentToxic if self.edit_spec.needs_decoding else ResponseEditToxic
         return toxic_class(self, connection_number, client)
 
 
@@ -353,7 +363,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
             return None
         if not self.selects(exchange):
             return None
-        spec = fault.edit_spec
+        spec = fault.edit_spec_for(exchange.head)
         body = request_body(exchange.head) if response is None else response_body(response, exchange.head.method)
         if body is None:
             # A message without a body gets one only along with a new status, as when a 204 becomes an error.
@@ -370,6 +380,19 @@ class ResponseEditToxic(HttpEditToxic):
 
     acts_on_requests: ClassVar[bool] = False
     acts_on_responses: ClassVar[bool] = True
+
+
+class ResponseContentToxic(ResponseEditToxic):
+    """Edits the decoded content of responses. It sees the requests too, because they determine the coding."""
+
+    __slots__ = ()
+
+    acts_on_requests: ClassVar[bool] = True
+
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        if self.fault.edit_spec.needs_decoding:
+            self.request_decodable_response(exchange)
+        return None
 
 
 def count_non_http_traffic(fault: TrafficFault, protocol: str, kind: str, count: int) -> None:

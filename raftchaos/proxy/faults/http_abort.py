@@ -1,7 +1,7 @@
 """The `http_abort` fault, which delivers only the beginning of a response.
 
-The parameter `ending` decides what happens next: the connection is reset or closed, the response stalls, or the
-response ends as if it were complete.
+The parameter `ending` decides what happens next: the connection is reset or closed, the response stalls, the
+response ends as if it were complete, or a stream ends with the error event of a model provider.
 
 A *toxic* holds the state of the fault on one connection, and its methods are called as traffic passes. An *exchange* is
 a request with its response.
@@ -11,24 +11,25 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
+from raftchaos.model.faults.provider_errors import provider_error_event
 from raftchaos.model.faults.proxy.http_abort import HttpAbortParameters
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
-from raftchaos.proxy.faults.base import EditSpec, HttpEditFault, ResponseEditToxic
+from raftchaos.proxy.faults.base import EditSpec, HttpEditFault, ResponseContentToxic
 from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import ResponseHead, is_event_stream
-from raftchaos.proxy.protocols.http1.rewrite import Edit
+from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, is_event_stream
+from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, content_codings
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
 _CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CLOSE}
 
 
-class StallToxic(ResponseEditToxic):
+class StallToxic(ResponseContentToxic):
     """Holds back the rest of a response until the fault is reverted.
 
-    The toxic uses `edit` only to select a response, and does not change that response. `shape` then forwards the
-    beginning of the response and holds back the rest.
+    The toxic uses `edit` only to select a response and to have it decoded. `shape` then forwards the beginning of the
+    response and holds back the rest.
     """
 
     __slots__ = ("_bytes_left", "_events", "_is_stalled", "_selected_exchange")
@@ -41,13 +42,15 @@ class StallToxic(ResponseEditToxic):
         self._is_stalled = False
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
-        if super().edit(direction, exchange, now) is not None:
-            self._selected_exchange = exchange.number
-            # `EventCountdown` counts server-sent events by the empty line that ends each. The response head also ends
-            # with an empty line, so add 1 for the head.
-            self._events = EventCountdown(1 + (self.fault.edit_spec.keep_events or 0))
-            self._bytes_left = self.fault.edit_spec.keep_bytes or 0
-        return None
+        edit = super().edit(direction, exchange, now)
+        if edit is None or exchange.response is None:
+            return None
+        self._selected_exchange = exchange.number
+        # `EventCountdown` counts server-sent events by the empty line that ends each. The response head also ends with
+        # an empty line, so add 1 for the head.
+        self._events = EventCountdown(1 + (self.fault.edit_spec.keep_events or 0))
+        self._bytes_left = self.fault.edit_spec.keep_bytes or 0
+        return DecodingEdit() if edit.needs_decoding and content_codings(exchange.response) else None
 
     def shapes(self, direction: int) -> bool:
         return direction == DOWNSTREAM
@@ -78,12 +81,24 @@ class HttpAbort(HttpEditFault):
 
     def __init__(self, parameters: HttpAbortParameters, seed: int) -> None:
         super().__init__(parameters, seed)
+        keep_events = (parameters.after_events or 0) if parameters.ending == "error" else parameters.after_events
         self.edit_spec = EditSpec(
             keep_bytes=parameters.after_bytes,
-            keep_events=parameters.after_events,
+            keep_events=keep_events,
             close_mode=_CLOSE_MODES.get(parameters.ending),
+            # The coding does not matter to a response that breaks off before its first byte.
+            needs_decoding=bool(parameters.after_bytes or keep_events) or parameters.ending in ("complete", "error"),
         )
         self._stalls = parameters.ending == "stall"
+        self._provider = parameters.provider
+        self._error_status = parameters.status_code
+
+    def edit_spec_for(self, request: RequestHead) -> EditSpec:
+        if self._provider is None:
+            return self.edit_spec
+        path = request.target.partition(b"?")[0].decode("latin-1")
+        event = provider_error_event(self._provider, self._error_status, path, self.edit_spec.keep_events or 0)
+        return self.edit_spec._replace(final_event=event.encode())
 
     def applies_to(self, response: ResponseHead) -> bool:
         """Return whether the fault can truncate this response.

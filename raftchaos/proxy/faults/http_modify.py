@@ -24,4 +24,5 @@ class HttpModify(HttpEditFault):
             body=None if parameters.body is None else parameters.body.encode(),
             keep_bytes=parameters.keep_bytes,
             corrupt_rate=parameters.corrupt_rate,
+            needs_decoding=parameters.body is None and (parameters.keep_bytes, parameters.corrupt_rate) != (None, None),
         )

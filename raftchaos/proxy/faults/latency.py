@@ -16,14 +16,15 @@ from typing import ClassVar
 from raftchaos import limits
 from raftchaos.core.stats.traffic_bucket import SHAPED
 from raftchaos.model.faults.proxy.latency import LatencyParameters
+from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
-from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, TimedChunks, Toxic
+from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
 from raftchaos.proxy.faults.base import HttpFault, HttpToxic, limit_to_calls
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import is_event_stream
-from raftchaos.proxy.protocols.http1.rewrite import Edit, MutableHead
+from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
@@ -65,7 +66,20 @@ class LatencyToxic(HttpToxic["Latency"]):
         self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]
 
     def on_unsupported_traffic(self, kind: str, count: int = 1) -> None:
-        pass  # Traffic that is not HTTP is delayed too, so nothing is skipped.
+        if kind == MissCause.CONTENT_CODING:  # Traffic that is not HTTP is delayed too, so nothing else is skipped.
+            self.fault.effect.add(kind, count)
+
+    def on_request(self, exchange: Exchange, now: float) -> FaultResponse | None:
+        if self.fault.every_event:
+            self.request_decodable_response(exchange)
+        return None
+
+    def _has_compressed_events(self, direction: int, exchange: Exchange) -> bool:
+        """Return whether the message is a stream that has to be decoded in order to delay each of its events."""
+        response = exchange.response
+        if not self.fault.every_event or direction != DOWNSTREAM or response is None:
+            return False
+        return is_event_stream(response) and bool(content_codings(response))
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
@@ -131,12 +145,17 @@ class LatencyToxic(HttpToxic["Latency"]):
 class EventLatencyToxic(LatencyToxic):
     """A latency toxic for the parameter `everyEvent`, which delays each server-sent event separately.
 
-    The toxic needs to see response heads in order to recognize event streams.
+    The toxic needs to see response heads in order to recognize event streams, and request heads because they determine
+    how a stream is compressed.
     """
 
     __slots__ = ()
 
+    acts_on_requests: ClassVar[bool] = True
     acts_on_responses: ClassVar[bool] = True
+
+    def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
+        return DecodingEdit() if self._has_compressed_events(direction, exchange) else None
 
 
 class RequestLatencyToxic(LatencyToxic):
@@ -156,9 +175,10 @@ class RequestLatencyToxic(LatencyToxic):
         self.fault.effect.add(kind, count)
 
     def edit(self, direction: int, exchange: Exchange, now: float) -> Edit | None:
-        """Add a header that names the fault to a selected response, if the fault is configured to do so."""
-        if direction == DOWNSTREAM and self.fault.sends_name_header and self._is_selected(exchange):
-            return NameHeaderEdit(self.fault)
+        """Name the fault in a selected response, and have its events decoded, if the parameters require that."""
+        needs_decoding = self._has_compressed_events(direction, exchange)
+        if direction == DOWNSTREAM and (self.fault.sends_name_header or needs_decoding) and self._is_selected(exchange):
+            return DelayedResponseEdit(self.fault, needs_decoding=needs_decoding)
         return None
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
@@ -206,11 +226,13 @@ class CallLatencyToxic(Toxic):
         return [(at + self._delays[direction], data)]
 
 
-class NameHeaderEdit(Edit):
-    """Adds a response header that names the fault."""
+class DelayedResponseEdit(Edit):
+    """Adds the response header that names the fault, if it has one, and optionally has the body decoded."""
 
-    def __init__(self, fault: Latency) -> None:
+    def __init__(self, fault: Latency, *, needs_decoding: bool) -> None:
         super().__init__()
+        self.reads_body = needs_decoding
+        self.needs_decoding = needs_decoding
         self._fault = fault
 
     def edit_head(self, head: MutableHead) -> None:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+from raftchaos.model.faults.provider_errors import ModelProvider
+from raftchaos.model.faults.proxy.http_error import StatusCode
 from raftchaos.model.faults.proxy_base import ProxyFaultType, ResponseFaultParameters
 from raftchaos.model.schema.values import ByteCount
+from raftchaos.model.schema.violations import FieldConflict, MissingField, Violation
 
 
 class HttpAbortParameters(ResponseFaultParameters):
     """Delivers only the beginning of a response. Responses without a body pass unchanged.
 
-    With `afterEvents`, only streams of server-sent events are affected, such as those that language models send.
+    With `afterEvents` or `ending: error`, only streams of server-sent events are affected, such as those that language
+    models send. In a compressed response, the bytes and events of the decoded body count.
     """
 
     after_bytes: Annotated[
@@ -25,18 +29,38 @@ class HttpAbortParameters(ResponseFaultParameters):
         "start of the next event.",
     ] = None
     ending: Annotated[
-        Literal["reset", "close", "stall", "complete"],
+        Literal["reset", "close", "stall", "complete", "error"],
         "How the response is interrupted. reset (the default): the connection is reset (RST); close: the connection "
         "is closed (FIN); stall: nothing more arrives until the fault ends; complete: the response ends as if the "
-        "body were complete.",
+        "body were complete; error: the stream ends with the error event of `provider`.",
     ] = "reset"
+    provider: Annotated[
+        ModelProvider | None,
+        "For `ending: error`, the provider whose error event is imitated: anthropic, gemini or openai (Chat "
+        "Completions and Responses).",
+    ] = None
+    status_code: Annotated[
+        StatusCode | None,
+        "For `ending: error`, the status whose error the event reports, 400 to 599; if omitted, that of an overloaded "
+        "provider. The response itself keeps its status.",
+    ] = None
+
+    def validate(self) -> Violation | None:
+        if self.ending != "error":
+            has_error_fields = self.provider is not None or self.status_code is not None
+            return FieldConflict("provider and statusCode only with ending: error") if has_error_fields else None
+        if self.provider is None:
+            return MissingField("the provider whose error event ends the stream: anthropic, gemini or openai")
+        if self.after_bytes:
+            return FieldConflict("afterEvents without afterBytes, since an error event follows a complete event")
+        return None
 
 
 FAULT = ProxyFaultType(
     type="http_abort",
     parameters=HttpAbortParameters,
     protocol="http",
-    summary="responses or event streams are cut off, stall, or end too early",
+    summary="responses or event streams are cut off, stall, end too early, or end with an error event",
     symptom="down",
     activity_phrase="while its responses broke off",
     example={"afterBytes": 100},

@@ -26,7 +26,10 @@ _HeaderName = Annotated[
 
 
 class HttpModifyParameters(ResponseFaultParameters):
-    """Changes HTTP responses or requests. Their declared length is adjusted to the new body, so they remain valid."""
+    """Changes HTTP responses or requests. Their declared length is adjusted to the new body, so they remain valid.
+
+    `keepBytes` and `corruptRate` act on the decoded content of a compressed body.
+    """
 
     direction: Annotated[
         Literal["downstream", "upstream"],

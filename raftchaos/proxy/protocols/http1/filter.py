@@ -32,7 +32,7 @@ from raftchaos.proxy.protocols.http1.parser import (
     request_body,
     response_body,
 )
-from raftchaos.proxy.protocols.http1.rewrite import MessageEditor
+from raftchaos.proxy.protocols.http1.rewrite import MessageEditor, can_decode
 from raftchaos.proxy.protocols.http1.tracker import Http1Tracker
 from raftchaos.proxy.protocols.http_calls import begin_http_call
 from raftchaos.proxy.protocols.opaque_calls import report_opaque_reply, report_opaque_request
@@ -193,6 +193,7 @@ class Http1Filter(Http1Tracker):
             exchange is not None and exchange.editors is not None and (editor := exchange.editors[UPSTREAM]) is not None
         ):
             data = editor.feed(data, fragment.is_last)
+            self.close_mode = editor.close_mode
         if self.close_mode is not None:
             return
         if exchange is None or exchange.local_reply is None:
@@ -235,6 +236,17 @@ class Http1Filter(Http1Tracker):
                 # A malformed head is not edited. Each fault counts the message as a miss.
                 toxic.on_unsupported_traffic(MissCause.AMBIGUOUS_HEAD)
             return head
+        decoding_toxics = [toxic for toxic, edit in edits.items() if edit.needs_decoding]
+
+        def count_undecodable() -> None:
+            for toxic in decoding_toxics:
+                toxic.on_unsupported_traffic(MissCause.CONTENT_CODING)
+
+        if decoding_toxics and not can_decode(exchange.head, exchange.response if direction == DOWNSTREAM else None):
+            count_undecodable()
+            edits = {toxic: edit for toxic, edit in edits.items() if not edit.needs_decoding}
+            if not edits:
+                return head
         if direction == UPSTREAM:
             body = request_body(exchange.head)
         else:
@@ -242,7 +254,7 @@ class Http1Filter(Http1Tracker):
             body = response_body(exchange.response, exchange.head.method)
             if body is None and exchange.head.method != "HEAD":
                 body = FixedLengthBody(0)  # The server sent no body, but a fault may add one.
-        editor = MessageEditor(list(edits.values()), body)
+        editor = MessageEditor(list(edits.values()), body, count_undecodable)
         exchange.is_affected = True
         if exchange.editors is None:
             exchange.editors = [None, None]

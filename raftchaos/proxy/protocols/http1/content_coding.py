@@ -1,0 +1,84 @@
+"""Content codings (RFC 9110, 8.4.1): the decompression of bodies, and the negotiation of codings that allow it.
+
+The proxy decodes gzip and deflate. It keeps servers from choosing any other coding, such as Brotli or Zstandard, by
+removing that coding from the request's Accept-Encoding.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from raftchaos import limits
+
+_IDENTITY: Final = b"identity"
+_DEFLATE: Final = b"deflate"
+DECODABLE_CODINGS: Final = frozenset({b"gzip", b"x-gzip", _DEFLATE})
+_GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
+_ZLIB_METHOD_MASK: Final = 0x0F  # The compression method in the first byte of a zlib stream (RFC 1950, 2.2).
+_PIECE_BYTES: Final = 64 * 1024
+
+
+class DecodingError(Exception):
+    """A body is not valid in its content coding, or expands too much."""
+
+
+def parse_codings(field_values: Iterable[bytes]) -> list[bytes]:
+    """Return the codings in the values of Content-Encoding, in lowercase and without `identity`."""
+    codings = (coding.strip().lower() for value in field_values for coding in value.split(b","))
+    return [coding for coding in codings if coding not in (b"", _IDENTITY)]
+
+
+def restrict_accept_encoding(field_values: Iterable[bytes], allowed_codings: frozenset[bytes]) -> bytes | None:
+    """Return a value for Accept-Encoding that offers only the allowed codings, or None if no other is offered."""
+    offers = [offer.strip() for value in field_values for offer in value.split(b",") if offer.strip()]
+    kept_offers = [
+        offer for offer in offers if offer.partition(b";")[0].strip().lower() in (_IDENTITY, *allowed_codings)
+    ]
+    if kept_offers == offers:
+        return None
+    return b", ".join(kept_offers) or _IDENTITY
+
+
+class ContentDecoder:
+    """Decompresses a body that arrives in parts. Its coding must be one of `DECODABLE_CODINGS`."""
+
+    __slots__ = ("_coding", "_decompressor")
+
+    def __init__(self, coding: bytes) -> None:
+        self._coding = coding
+        self._decompressor: zlib._Decompress | None = None
+
+    def decode(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
+        """Yield the content of the next part in small pieces, so that a caller who needs only some of it can stop.
+
+        Raises:
+            DecodingError: The body is invalid or incomplete, or the part expands to over `limits.MAX_DECODED_BYTES`.
+        """
+        decoded_bytes = 0
+        may_have_output = False
+        while data or may_have_output:
+            if self._decompressor is None or self._decompressor.eof:  # A gzip body may consist of several members.
+                self._decompressor = zlib.decompressobj(self._window_bits(data[0]))
+            decompressor = self._decompressor
+            try:
+                piece = decompressor.decompress(data, _PIECE_BYTES)
+            except zlib.error as error:
+                raise DecodingError(str(error)) from error
+            data = decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
+            may_have_output = len(piece) == _PIECE_BYTES and not decompressor.eof
+            decoded_bytes += len(piece)
+            if decoded_bytes > limits.MAX_DECODED_BYTES:
+                raise DecodingError("the body expands too much")
+            yield piece
+        if is_last and self._decompressor is not None and not self._decompressor.eof:
+            raise DecodingError("the compressed body is incomplete")
+
+    def _window_bits(self, first_byte: int) -> int:
+        """Return the value by which zlib selects the format."""
+        if self._coding != _DEFLATE:
+            return _GZIP_WINDOW_BITS
+        # Some servers omit the zlib wrapper that the standard requires, and clients accept that.
+        has_wrapper = first_byte & _ZLIB_METHOD_MASK == zlib.DEFLATED
+        return zlib.MAX_WBITS if has_wrapper else -zlib.MAX_WBITS
