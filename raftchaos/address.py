@@ -23,6 +23,10 @@ UNIX_PREFIX: Final = "unix:"
 """The prefix of the address of a Unix socket: `unix:/PATH`, or `unix:@NAME` in the abstract namespace."""
 _HOST_PATTERN: Final = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 """A host name or an IPv4 address. Underscores are allowed because Docker Compose uses them in service names."""
+WILDCARD_LABEL: Final = "*."
+"""The start of a wildcard domain, such as `*.s3.amazonaws.com`. As in a certificate, `*` stands for one label."""
+_WILDCARD_DOMAIN: Final = re.compile(r"\*(?:\.[A-Za-z0-9-]+)+\.[A-Za-z][A-Za-z0-9-]*")
+"""Clients reject a wildcard certificate unless at least two labels follow the `*`."""
 _CLOUD_METADATA_ADDRESSES: Final = (
     "fd00:ec2::254",
     "fd20:ce::254",
@@ -61,9 +65,11 @@ def parse_address(text: str, *, what: str = "an address", any_port: bool = False
 def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, bool]:
     """Parse `HOST:PORT` or `https://HOST[:PORT]` into the host, the port, and whether the service uses TLS.
 
-    The port of an HTTPS address defaults to 443. An invalid address raises UsageError; `what` describes the address in
-    the error message.
+    The port of an HTTPS address defaults to 443, and its host may be a wildcard domain. An invalid address raises
+    UsageError; `what` describes the address in the error message.
     """
+    if "*" in text:
+        return *_parse_wildcard_service(text, what), True
     if not text.startswith(HTTPS_PREFIX):
         return *parse_address(text, what=what), False
     address = text.removeprefix(HTTPS_PREFIX).removesuffix("/")
@@ -75,6 +81,31 @@ def parse_service(text: str, *, what: str = "an address") -> tuple[str, int, boo
         )
     has_port = re.search(r":[0-9]+$", address) and not address.endswith("]")
     return *parse_address(address if has_port else f"{address}:443", what=what), True
+
+
+def _parse_wildcard_service(text: str, what: str) -> tuple[str, int]:
+    prefix = HTTPS_PREFIX + WILDCARD_LABEL
+    if text.startswith(prefix) and text.count("*") == 1:
+        domain, port, _ = parse_service(HTTPS_PREFIX + text.removeprefix(prefix), what=what)
+        if is_wildcard_domain(WILDCARD_LABEL + domain):
+            return WILDCARD_LABEL + domain, port
+    raise _invalid_address(
+        f"{text[:200]!r} for {what}",
+        "a wildcard only as the first of three or more labels of an HTTPS host, as in https://*.s3.amazonaws.com",
+    )
+
+
+def is_wildcard_domain(host: str) -> bool:
+    """Return whether the host stands for all names that are one label below a domain, as `*.example.com` does."""
+    return _WILDCARD_DOMAIN.fullmatch(host) is not None
+
+
+def matches_host(pattern: str, host: str) -> bool:
+    """Return whether `host` is the name in `pattern` or, if that is a wildcard domain, a valid name within it."""
+    if not pattern.startswith(WILDCARD_LABEL):
+        return pattern.lower() == host.lower()
+    _, _, domain = host.partition(".")
+    return _HOST_PATTERN.fullmatch(host) is not None and pattern.lower() == WILDCARD_LABEL + domain.lower()
 
 
 def unix_socket_name(address: str) -> str | None:

@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from raftchaos.address import describe_address_change, is_ip_address, is_loopback, parse_address, parse_service
+from raftchaos.address import (
+    describe_address_change,
+    is_ip_address,
+    is_loopback,
+    is_wildcard_domain,
+    parse_address,
+    parse_service,
+)
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.errors import UsageError
@@ -56,6 +63,7 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
     Examples:
       raftchaos exec -- python shop.py
       raftchaos exec --allow-host api.stripe.com -- npm start
+      raftchaos exec --allow-host '*.s3.amazonaws.com' -- python backup.py
     """
     from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured
@@ -78,6 +86,10 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
     from raftchaos.cli.captured_command import note
     from raftchaos.subprocesses.host_override import exec_command, exec_with_overrides
 
+    wildcard_proxies = [proxy for proxy in proxies if is_wildcard_domain(_upstream_host(proxy))]
+    for proxy in wildcard_proxies:
+        note(f"the proxy {proxy.name} is not used, because /etc/hosts cannot hold a wildcard; add one for each host")
+    proxies = [proxy for proxy in proxies if proxy not in wildcard_proxies]
     # Exclude the proxies that were created through the toxiproxy-compatible API (`of_toxiproxy`). That API has no
     # authentication, so any local user could use it to redirect a host to their own listener. `own_certificate` is the
     # certificate that the peer issued for `--certificate auto`, or empty.
@@ -87,7 +99,7 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
     if not usable_proxies:
         for proxy in proxies:
             note(f"to use the proxy {proxy.name}, connect to {describe_address_change(proxy.listen, proxy.upstream)}")
-        if not proxies:
+        if not proxies and not wildcard_proxies:
             note("the peer has no proxies; add one with `raftchaos proxy add NAME LISTEN UPSTREAM`")
         exec_command(program, os.environ)
     overrides: dict[str, str] = {}  # Maps the host name of each upstream to the address of its proxy.
@@ -106,6 +118,11 @@ def _exec_without_capture(program: Sequence[str], proxies: Sequence[ProxyView], 
                 hint=f"remove the proxy {proxy.name}, and add it again at {overrides[host]} with its own port",
             )
     exec_with_overrides(program, overrides, [proxy.own_certificate for proxy in usable_proxies], ca_files)
+
+
+def _upstream_host(proxy: ProxyView) -> str:
+    """Return the host of a proxy's upstream, or an empty string for a spare port of a cluster, which has none."""
+    return parse_service(proxy.upstream)[0] if proxy.upstream else ""
 
 
 def _can_relay_whole_host(proxy: ProxyView) -> bool:

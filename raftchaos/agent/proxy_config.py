@@ -21,6 +21,7 @@ from raftchaos.address import (
     format_address,
     is_ip_address,
     is_loopback,
+    is_wildcard_domain,
     parse_address,
     parse_port_range,
     parse_service,
@@ -113,6 +114,12 @@ def validate_proxy(config: ProxyConfig) -> None:
     canonical_upstream_host = _LOOPBACK_ALIASES.get(upstream_host, upstream_host)
     if listen_port == upstream_port and canonical_listen_host == canonical_upstream_host:
         raise UsageError(f"the proxy and its service must have different addresses, but both are {listen}")
+    if is_wildcard_domain(upstream_host) and (config.cluster or not tls_settings.certificate):
+        raise UsageError(
+            f"a proxy for {upstream} needs a certificate and cannot be a cluster, because it learns the host from each "
+            "client's TLS handshake",
+            hint=f"add --certificate {AUTO_CERTIFICATE} and use `raftchaos exec`, or name a single host",
+        )
     if tls_settings.tls:
         _validate_inner_tls(config)
     if tls_settings.certificate != AUTO_CERTIFICATE:

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.address import UNIX_PREFIX, is_host, parse_service
+from raftchaos.address import HTTPS_PREFIX, UNIX_PREFIX, is_host, is_wildcard_domain, parse_service
 from raftchaos.capture.addresses import canonical_host, family_of, split_address
 
 _RESOLVE_TIMEOUT_SECONDS: Final = 2.0
@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 
 class HostPattern(NamedTuple):
-    """A host with one port or all of them, or a Unix socket."""
+    """A host or a wildcard domain with one port or all of them, or a Unix socket."""
 
     host: str
     port: int | None = None
@@ -42,11 +42,16 @@ class HostPattern(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> HostPattern:
-        """Parse `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. Raise UsageError for anything else."""
+        """Parse `HOST`, `HOST:PORT`, `https://HOST[:PORT]` or `unix:PATH`. Raise UsageError for anything else.
+
+        A wildcard domain always means HTTPS, because only a TLS handshake tells which of its hosts a client wants.
+        """
         if text.startswith(UNIX_PREFIX):
             return cls(UNIX_PREFIX + os.path.realpath(text.removeprefix(UNIX_PREFIX)))
         if is_host(text):
             return cls(text.lower())
+        if text.startswith("*"):
+            text = HTTPS_PREFIX + text
         return cls(*parse_service(text.lower(), what="a host"))
 
 
@@ -61,6 +66,7 @@ class HostResolver:
     async def add(self, patterns: Iterable[HostPattern]) -> None:
         """Resolve the names of these patterns, so that they can be matched."""
         names = {pattern.host for pattern in patterns if not pattern.host.startswith(UNIX_PREFIX)}
+        names = {name for name in names if not is_wildcard_domain(name)}
         await asyncio.gather(*map(self._resolve, names - self._addresses_by_name.keys()))
 
     def matches(self, pattern: HostPattern, destination: str) -> bool:

@@ -13,7 +13,15 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from raftchaos.address import HTTP_PREFIX, HTTPS_PREFIX, UNIX_PREFIX, is_ip_address, is_loopback, parse_service
+from raftchaos.address import (
+    HTTP_PREFIX,
+    HTTPS_PREFIX,
+    UNIX_PREFIX,
+    is_ip_address,
+    is_loopback,
+    matches_host,
+    parse_service,
+)
 from raftchaos.capture.hosts import HostPattern
 from raftchaos.capture.process import ProcessOptions
 from raftchaos.client import Client
@@ -60,6 +68,13 @@ class HttpsPlan:
                 hosts.setdefault(HostPattern(pattern.host, pattern.port or _HTTPS_PORT), None)
         bundles = [*options.ca_files, *configured_bundles(environment, options.directory or Path()).values()]
         return cls(hosts, _find_forward_proxies(environment), tuple(sorted({str(file.absolute()) for file in bundles})))
+
+    def find(self, host: str, port: int) -> HostPattern | None:
+        """Return the key of `hosts` that covers a host, or None. An exact name takes precedence over a wildcard."""
+        if HostPattern(host, port) in self.hosts:
+            return HostPattern(host, port)
+        matching = (pattern for pattern in self.hosts if pattern.port == port and matches_host(pattern.host, host))
+        return next(matching, None)
 
     async def fetch_certificates(self, client: Client) -> str:
         """Return the certificates (PEM) that the proxies for the hosts present. Raises RaftchaosError."""

@@ -18,6 +18,7 @@ from raftchaos.address import (
     HTTPS_PREFIX,
     format_address,
     is_ip_address,
+    is_wildcard_domain,
     parse_address,
     parse_service,
     unix_socket_name,
@@ -200,8 +201,12 @@ class Router:
             if not self._https.hosts:
                 return Route(reason=UntouchedReason.TUNNEL, is_reusable=True)
         # A large service may give each lookup other addresses, so any remote address may be one of a named host.
+        # The addresses of a wildcard domain are not known at all.
         elif not any(
-            pattern.port == port and (self._resolver.matches(pattern, address) or not is_local_host(host))
+            pattern.port == port
+            and (
+                self._resolver.matches(pattern, address) or not is_local_host(host) or is_wildcard_domain(pattern.host)
+            )
             for pattern in self._https.hosts
         ):
             return None
@@ -218,13 +223,13 @@ class Router:
 
     async def _route_by_name(self, address: str, host: str, port: int) -> str | None:
         """Return the address of the proxy for a connection that has named its host, or None if it stays untouched."""
-        pattern = HostPattern(host, port)
+        pattern = self._https.find(host, port)
         forward_proxy = self._forward_proxy_at(address)
         reason = UntouchedReason.REMOTE if forward_proxy is None else UntouchedReason.TUNNEL
-        if pattern in self._https.hosts:
+        if pattern is not None:
             reason = UntouchedReason.NO_PROXY
             try:
-                proxy = self._https.hosts[pattern] or await self._https_proxy(host, port, forward_proxy or "")
+                proxy = self._https.hosts[pattern] or await self._https_proxy(pattern.host, port, forward_proxy or "")
                 if listen := (await self._route_through(proxy, is_reusable=False)).proxy:
                     return listen
             except RaftchaosError as error:
@@ -238,7 +243,7 @@ class Router:
         if (proxy := self._proxies.get(upstream)) is not None:
             return proxy
         async with self._waiting_for_peer():
-            name = upstream.removeprefix(HTTPS_PREFIX)
+            name = upstream.removeprefix(HTTPS_PREFIX).replace("*", "any")  # A name cannot contain a wildcard.
             return await self._proxies.open(name, upstream, forward_proxy=forward_proxy, ca_files=self._https.ca_files)
 
     # ---- Facts about a destination

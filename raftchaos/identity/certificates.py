@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from raftchaos.address import is_wildcard_domain
 from raftchaos.errors import DataCorrupt, Refused, UsageError
 from raftchaos.identity.subjects import ORGANIZATION, PEER, SCHEME, Subject
 
@@ -281,7 +282,7 @@ class CertificateAuthority:
 def create_server_certificate(
     hosts: Sequence[str], *, now: float = 0.0, seconds: float = math.inf, authority: CertificateAuthority | None = None
 ) -> tuple[bytes, bytes]:
-    """Create a key and a server certificate for these hosts, and return both as PEM.
+    """Create a key and a server certificate for these hosts or wildcard domains, and return both as PEM.
 
     By default, the certificate never expires and is self-signed. Clients then need a copy of it in their trust store.
 
@@ -300,11 +301,13 @@ def create_server_certificate(
         if seconds == math.inf
         else (_to_datetime(now - BACKDATE_SECONDS), _to_datetime(now + seconds))
     )
+    alt_names = subject_alt_names([host for host in hosts if not is_wildcard_domain(host)])
+    alt_names += [x509.DNSName(host) for host in hosts if is_wildcard_domain(host)]
     builder = (
         _builder(name, issuer, key.public_key(), period)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.SubjectAlternativeName(subject_alt_names(hosts)), critical=False)
+        .add_extension(x509.SubjectAlternativeName(alt_names), critical=False)
     )
     if authority is not None:
         authority_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(signing_key.public_key())

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 from yarl import URL
 
-from raftchaos.address import is_loopback, parse_service
+from raftchaos.address import is_loopback, matches_host, parse_service
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.faults import ProxyView
@@ -53,7 +53,9 @@ def _leads_to(proxy: ProxyView, origin: URL) -> bool:
     for address in filter(None, (proxy.listen, proxy.upstream)):
         host, port, _ = parse_service(address)
         is_this_machine = is_loopback(host) or host in ("0.0.0.0", "::")
-        if port == origin.port and (host == origin.host or (is_this_machine and is_loopback_host(origin.host or ""))):
+        if port == origin.port and (
+            matches_host(host, origin.host or "") or (is_this_machine and is_loopback_host(origin.host or ""))
+        ):
             return True
     return False
 

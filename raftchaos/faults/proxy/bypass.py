@@ -20,7 +20,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Final, TypeVar
 
-from raftchaos.address import parse_address, parse_service
+from raftchaos.address import is_wildcard_domain, parse_address, parse_service
 from raftchaos.errors import NotFound
 from raftchaos.faults.network import host_resolver, sock_diag
 from raftchaos.faults.network.netns import CommandError
@@ -91,6 +91,8 @@ class BypassDetector:
     def _find_bypasses(self, own_pids: Collection[int]) -> list[str]:
         """Return a phrase that names the process of each bypass."""
         host, port, _ = parse_service(self._upstream)
+        if is_wildcard_domain(host):  # Its addresses cannot be looked up.
+            return []
         used_connections = sock_diag.list_used_since(self._started_at)
         candidates = [connection for connection in used_connections if connection.remote.port == port]
         foreign_inodes = _foreign_inodes(candidates, own_pids)

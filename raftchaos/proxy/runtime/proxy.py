@@ -10,6 +10,8 @@ A proxy that terminates TLS may read the ClientHello before the handshake, for t
 - If several proxies share a port for a pod's outbound calls, the server name selects one of them.
 - Clients that pin the service's certificate are recognized and *passed through*: relayed without decryption.
 
+If the upstream is a wildcard domain, each connection goes to the host that its client names in the handshake.
+
 A *transparent* proxy receives traffic that is redirected to it, and connects to each client's original destination. A
 *spare port* is a proxy held in reserve for a Redis or Kafka cluster. When the cluster announces a new server, that
 server becomes the upstream of a spare port.
@@ -28,7 +30,7 @@ from typing import Final, Protocol, cast
 from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
-from raftchaos.address import HTTPS_PREFIX, format_address, parse_service
+from raftchaos.address import HTTPS_PREFIX, format_address, is_wildcard_domain, matches_host, parse_service
 from raftchaos.clock import Clock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
@@ -315,20 +317,23 @@ class ProxyServer:
                 for proxy in self._shared.proxies.values()
                 if proxy.spec.pod_port_group == self.spec.pod_port_group
             ]
-        target = next((proxy for proxy in candidates if proxy._service_host.lower() == hello.host), None)
+        target = next((proxy for proxy in candidates if matches_host(proxy._service_host, hello.host)), None)
         if target is not None:
-            await target._admit(
-                accepted_socket, address, (address, hello.fingerprint) if target._pinning_detector else None
-            )
+            fingerprint = (address, hello.fingerprint) if target._pinning_detector else None
+            await target._admit(accepted_socket, address, fingerprint, hello.host)
         elif self.spec.pod_port_group:
             for fault in self.faults:
                 fault.count_unmatched()
-            self._pass_through(accepted_socket)
+            self._pass_through(accepted_socket, hello.host)
         else:  # The client did not name the service, so it cannot be pinning the service's certificate.
             await self._admit(accepted_socket, address)
 
     async def _admit(
-        self, accepted_socket: socket.socket, address: str, fingerprint: TlsClientKey | None = None
+        self,
+        accepted_socket: socket.socket,
+        address: str,
+        fingerprint: TlsClientKey | None = None,
+        server_name: str = "",
     ) -> None:
         """Serve an accepted connection: pass it through, apply a handshake fault, or do the normal handshake."""
         listener = self._listeners[0]  # All listeners handle an accepted connection in the same way.
@@ -342,7 +347,7 @@ class ProxyServer:
         ):
             self.stats.passed_through += 1
             self._count_passthrough(self.faults, 1)
-            if task := self._pass_through(accepted_socket):
+            if task := self._pass_through(accepted_socket, server_name):
                 self._passthrough_tasks.add(task)
                 task.add_done_callback(self._passthrough_tasks.discard)
         elif override := next(
@@ -356,14 +361,26 @@ class ProxyServer:
         ):
             self._record_certificate_trust(fingerprint, trusts=False)
 
-    def _pass_through(self, accepted_socket: socket.socket) -> asyncio.Task[None] | None:
-        to_original_destination = partial(open_original_destination, accepted_socket, self._service_port, outgoing=True)
-        return self._shared.passthrough.relay(
-            accepted_socket,
-            partial(open_socket, *self.upstream, self._check_addresses, self._forward_proxy)
-            if self.upstream
-            else to_original_destination,
-        )
+    def _pass_through(self, accepted_socket: socket.socket, server_name: str) -> asyncio.Task[None] | None:
+        async def connect_upstream() -> socket.socket:
+            upstream = self._upstream_for(server_name)
+            if upstream is None:
+                return await open_original_destination(accepted_socket, self._service_port, outgoing=True)
+            return await open_socket(*upstream, self._check_addresses, self._forward_proxy)
+
+        return self._shared.passthrough.relay(accepted_socket, connect_upstream)
+
+    def _upstream_for(self, server_name: str) -> tuple[str, int] | None:
+        """Return `upstream`, with a client's server name (SNI) in place of a wildcard domain.
+
+        Raises:
+            PermissionError: The name is outside of that domain.
+        """
+        if self.upstream is None or not is_wildcard_domain(self._service_host):
+            return self.upstream
+        if not matches_host(self._service_host, server_name):
+            raise PermissionError(f"a client asked for {server_name!r}, expected a host in {self._service_host}")
+        return server_name, self._service_port
 
     def _record_certificate_trust(self, fingerprint: TlsClientKey, *, trusts: bool) -> None:
         """Record whether a client that has disconnected trusted the proxy's certificate.
@@ -496,7 +513,8 @@ class ProxyServer:
                 self._record_certificate_trust(connection.client_fingerprint, trusts=connection.client_sent_data)
 
     async def connect_upstream(self, endpoint: SocketEndpoint, protocol: str) -> bool:
-        open_upstream = partial(self._open_upstream, endpoint.opposite)
+        # The client may be gone by the time of a second attempt, so its server name is read now.
+        open_upstream = partial(self._open_upstream, endpoint.opposite, endpoint.opposite.server_name or "")
         protocol_factory = partial(self._upstream_protocol, endpoint)
         try:
             if self.tls is None:
@@ -516,14 +534,19 @@ class ProxyServer:
         return True
 
     async def _open_upstream(
-        self, client: SocketEndpoint, protocol_factory: Callable[[], asyncio.Protocol], tls: ssl.SSLContext | None
+        self,
+        client: SocketEndpoint,
+        server_name: str,
+        protocol_factory: Callable[[], asyncio.Protocol],
+        tls: ssl.SSLContext | None,
     ) -> None:
+        upstream = self._upstream_for(server_name)
         if socket_name := self.spec.unix_upstream:
             await connect_unix(protocol_factory, socket_name)
-        elif self.upstream is not None and self._forward_proxy is not None:
-            await connect_through(self._forward_proxy, protocol_factory, *self.upstream, tls, self._check_addresses)
-        elif self.upstream is not None:
-            await connect_by_name(protocol_factory, *self.upstream, tls, self._check_addresses)
+        elif upstream is not None and self._forward_proxy is not None:
+            await connect_through(self._forward_proxy, protocol_factory, *upstream, tls, self._check_addresses)
+        elif upstream is not None:
+            await connect_by_name(protocol_factory, *upstream, tls, self._check_addresses)
         # A transparent proxy connects to the client's original destination.
         elif client.transport is not None:
             await connect_transparently(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)

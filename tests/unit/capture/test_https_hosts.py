@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
 import json
 import os
-import select
 import socket
-import socketserver
 import ssl
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -22,18 +18,21 @@ from subprocess import PIPE
 
 import pytest
 
+from raftchaos.address import parse_address
+from raftchaos.capture.hosts import HostPattern
 from raftchaos.capture.process import ProcessOptions
 from raftchaos.capture.session import Capture
 from raftchaos.client import Client
-from raftchaos.errors import Refused
+from raftchaos.errors import Refused, UsageError
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.scan.untouched import UntouchedReason
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
+from tests.support.services.forward_proxy import forward_proxy, serving
 
-CREDENTIALS = "shop:p@ss"
 TIMEOUT_SECONDS = 60
+BUCKET_HOSTS = ("a.s3.test", "b.s3.test", "s3.test", "a.b.s3.test")
 CLIENT = """
 import json, sys, requests
 
@@ -69,49 +68,20 @@ class Network:
     forward_proxy: str
 
 
-@contextlib.contextmanager
-def serving(server: socketserver.TCPServer) -> Iterator[int]:
-    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-    thread.start()
-    with server:
-        try:
-            yield server.server_address[1]
-        finally:
-            server.shutdown()
-            thread.join()
-
-
-def create_forward_proxy(provider_port: int) -> socketserver.TCPServer:
-    class TunnelHandler(ProviderHandler):
-        def do_CONNECT(self) -> None:
-            if self.headers["Proxy-Authorization"] != f"Basic {base64.b64encode(CREDENTIALS.encode()).decode()}":
-                self.send_error(407)
-                return
-            self.send_response(200)
-            self.end_headers()
-            with socket.create_connection(("127.0.0.1", provider_port)) as provider, contextlib.suppress(OSError):
-                opposite = {provider: self.connection, self.connection: provider}
-                while readable := select.select(opposite, [], [], TIMEOUT_SECONDS)[0]:
-                    data = readable[0].recv(65_536)
-                    if not data:
-                        return
-                    opposite[readable[0]].sendall(data)
-
-    return ThreadingHTTPServer(("127.0.0.1", 0), TunnelHandler)
-
-
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Network]:
     folder = tmp_path_factory.mktemp("provider")
-    key, certificate = create_server_certificate(["localhost", "127.0.0.1", "api.pay.test", "other.test"])
+    key, certificate = create_server_certificate(
+        ["localhost", "127.0.0.1", "api.pay.test", "other.test", *BUCKET_HOSTS]
+    )
     (folder / "key.pem").write_bytes(key)
     (folder / "ca.pem").write_bytes(certificate)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(folder / "ca.pem", folder / "key.pem")
     provider = ThreadingHTTPServer(("127.0.0.1", 0), ProviderHandler)
     provider.socket = context.wrap_socket(provider.socket, server_side=True, do_handshake_on_connect=False)
-    with serving(provider) as port, serving(create_forward_proxy(port)) as forward_port:
-        yield Network(port, folder / "ca.pem", f"http://{CREDENTIALS.replace('@', '%40')}@127.0.0.1:{forward_port}")
+    with serving(provider) as port, forward_proxy(port) as forward_url:
+        yield Network(port, folder / "ca.pem", forward_url)
 
 
 @pytest.fixture(scope="module")
@@ -204,6 +174,49 @@ async def test_exec_reaches_an_added_proxy_from_a_company_network_and_keeps_a_pr
     assert json.loads(output) == [200, 200]
     assert proxy.stats is not None
     assert proxy.stats.requests == 1
+
+
+async def test_the_hosts_of_a_wildcard_share_one_proxy(company_peer: Chaos, network: Network) -> None:
+    calls = [(f"https://{host}", "") for host in BUCKET_HOSTS[:2]]
+    calls += [(f"https://{host}", str(network.ca_file)) for host in BUCKET_HOSTS[2:]]
+    async with Client([company_peer.peer]) as client, Capture(client, hosts=["*.S3.test"]) as capture:
+        assert await run_client(capture, network, calls, HTTPS_PROXY=network.forward_proxy) == [200] * 4
+        (proxy,) = await client.proxies()
+    assert proxy.stats is not None
+    assert (proxy.name, proxy.upstream, proxy.stats.requests) == ("any.s3.test", "https://*.s3.test", 2)
+    assert [destination.address for destination in capture.untouched] == ["s3.test:443", "a.b.s3.test:443"]
+
+
+async def test_a_wildcard_proxy_connects_only_to_verified_hosts_of_its_domain(
+    company_peer: Chaos, network: Network
+) -> None:
+    def get(listen: str, server_name: str | None) -> bytes:
+        context = ssl.create_default_context()
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        connection = socket.create_connection(parse_address(listen), TIMEOUT_SECONDS)
+        with context.wrap_socket(connection, server_hostname=server_name) as tls, contextlib.suppress(ConnectionError):
+            tls.sendall(b"GET / HTTP/1.0\r\n\r\n")
+            return tls.recv(12)
+        return b""
+
+    async with Client([company_peer.peer]) as client:
+        with pytest.raises(UsageError, match="needs a certificate"):
+            await client.add_proxy("s3", "127.0.0.1:0", "https://*.s3.test")
+        proxy = await client.add_proxy(
+            "s3", "127.0.0.1:0", "https://*.s3.test", certificate="auto", ca=str(network.ca_file)
+        )
+        # The provider's certificate has all of these names except for c.s3.test.
+        names = ("b.s3.test", "c.s3.test", "other.test", "a.b.s3.test", None)
+        responses = [await asyncio.to_thread(get, proxy.listen, name) for name in names]
+        await client.remove_proxy("s3")
+    assert responses == [b"HTTP/1.0 200", b"", b"", b"", b""]
+
+
+@pytest.mark.parametrize("text", ["*", "*.com", "*.1.2.3", "a.*.s3.test", "*a.s3.test", "*.*.s3.test", "*.s3.test/a"])
+def test_a_wildcard_is_only_the_first_label_of_a_domain(text: str) -> None:
+    with pytest.raises(UsageError):
+        HostPattern.parse(text)
 
 
 async def test_an_experiment_can_name_a_new_proxy_at_once(company_peer: Chaos) -> None:
