@@ -34,8 +34,8 @@ _TLS_HANDSHAKE_PREFIX = b"\x16\x03"  # The start of a handshake record in any TL
 _HTTP2_PREFACE_PREFIX = b"PRI * HTTP/2"
 _REDIS_COMMAND = re.compile(rb"\*\d{0,7}(\r\n\$|\r?\n?\Z)")
 """The start of a RESP array of bulk strings, which is how clients send commands."""
-_POSTGRESQL_STARTUP = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2f\x30])", re.DOTALL)
-"""A StartupMessage of protocol 3.0 to 3.2, an SSLRequest or a GSSENCRequest."""
+_POSTGRESQL_STARTUP = re.compile(rb"\x00\x00[\x00-\x27].(\x00\x03\x00[\x00-\x02]|\x04\xd2\x16[\x2e-\x30])", re.DOTALL)
+"""A StartupMessage of protocol 3.0 to 3.2, a CancelRequest, an SSLRequest or a GSSENCRequest."""
 _KAFKA_REQUEST = re.compile(rb"\0...\0(\x12\0[\0-\x0f]|[\0-\x5f]\0[\0-\x1f]\0...\0[^\0][ -~])", re.DOTALL)
 """An ApiVersions request, which nearly all clients send first, or another request header with a client ID."""
 _MYSQL_HANDSHAKE = re.compile(rb"..\x00\x00\x0a[\x20-\x7e]{3,60}\x00", re.DOTALL)

@@ -13,7 +13,7 @@ _TOKENS: Final = {
     False: re.compile(
         rb"""
         (?=[;'"$/eE-]) (?:
-        (?P<end>;) | (?P<comment>--[^\n]*+) | (?P<nested>/\*) | (?P<name>"[^"]*+"?)
+        (?P<end>;) | (?P<comment>--[^\r\n]*+) | (?P<nested>/\*) | (?P<name>"[^"]*+"?)
         | (?<![\w\x80-\xff])[eE]'(?:[^'\\]++|\\.|'')*+'? | '[^']*+'?
         | (?<![\w$\x80-\xff])(?P<tag>\$(?!\d)[\w\x80-\xff]*+\$).*?(?:(?P=tag)|\Z) )
         """,

@@ -74,6 +74,7 @@ SESSIONS = [
     ["begin", "declare c cursor for select 1", "fetch c", "commit and chain", "select add()", "rollback"],
     ["begin; select 1; commit; select add()", "begin; select 1", "select 2; commit; select 3", "select add()"],
     ["prepare p as insert into orders values (1)", "execute p"],
+    ["begin", "show transaction_read_only", "lock orders in row share mode", "set transaction not deferrable", "end"],
 ]
 
 
@@ -128,6 +129,49 @@ def test_a_transaction_is_read_only_just_during_the_fault(raftchaos: Chaos, serv
             connection.execute("select 1", prepare=prepare)
         connection.execute("select add()", prepare=prepare)
         connection.rollback()
+
+
+@pytest.mark.parametrize("prepare", [False, True])
+def test_a_transaction_that_outlasts_the_fault_is_still_serializable(
+    raftchaos: Chaos, servers: Servers, prepare: bool
+) -> None:
+    read = "select count(*) from written"
+    with (
+        raftchaos.proxy("db", f"127.0.0.1:{servers.primary}") as proxy,
+        connect(proxy.port, autocommit=True) as connection,
+        connect(servers.primary, autocommit=True) as other,
+    ):
+        connection.execute(read, prepare=prepare)
+        with proxy.postgresql_error() as fault:
+            fault.may_be_untouched = True
+            connection.execute("begin isolation level serializable")
+            connection.execute(read, prepare=prepare)
+        other.execute(f"begin isolation level serializable; {read}; select add(); commit")
+        with pytest.raises(psycopg.errors.SerializationFailure):
+            connection.execute("select add(); commit")
+
+
+@pytest.mark.parametrize("replication", ["true", "database"])
+def test_replication_commands_work(raftchaos: Chaos, servers: Servers, replication: str) -> None:
+    with (
+        raftchaos.proxy("db", f"127.0.0.1:{servers.primary}") as proxy,
+        proxy.postgresql_error() as fault,
+        connect(proxy.port, autocommit=True, replication=replication) as connection,
+    ):
+        fault.may_be_untouched = True
+        assert connection.execute("IDENTIFY_SYSTEM").rowcount == 1
+        assert connection.execute("SHOW wal_level").rowcount == 1
+
+
+def test_a_cancel_request_is_no_miss(raftchaos: Chaos, servers: Servers) -> None:
+    with (
+        raftchaos.proxy("db", f"127.0.0.1:{servers.primary}") as proxy,
+        proxy.postgresql_error() as fault,
+        connect(proxy.port, sslmode="disable", gssencmode="disable") as connection,
+    ):
+        fault.may_be_untouched = True
+        connection.cancel_safe()
+    assert not fault.unaffected_connections
 
 
 def test_a_long_query_is_refused_or_missed(raftchaos: Chaos, servers: Servers) -> None:

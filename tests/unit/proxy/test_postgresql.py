@@ -184,3 +184,45 @@ def test_latency_applies_to_each_burst_of_rows() -> None:
     driver.advance(0.2)
     assert slow.effect.report()["bursts"] == 1
     assert driver.sent[DOWNSTREAM].count(b"row") == 50
+
+
+def start_session() -> EngineDriver:
+    driver = EngineDriver()
+    driver.client(STARTUP_MESSAGE)
+    driver.service(postgresql_message(b"R", bytes(4)) + READY_FOR_QUERY)
+    return driver
+
+
+def answer_a_read(driver: EngineDriver, earlier_response: bytes = b"") -> bytes:
+    """Send a read under the read-only fault, and return what the client receives."""
+    offset = len(driver.sent[DOWNSTREAM])
+    driver.client(postgresql_message(b"Q", b"select 1\0"))
+    driver.service(earlier_response + postgresql_message(b"C", b"SET\0"))
+    driver.service(postgresql_message(b"C", b"SELECT 1\0") + READY_FOR_QUERY)
+    return driver.sent[DOWNSTREAM][offset:]
+
+
+def test_a_response_that_is_followed_by_early_replies_is_complete() -> None:
+    """JDBC and postgres.js send messages behind a query, and their Sync only later."""
+    driver = start_session()
+    driver.client(postgresql_message(b"Q", b"select 1\0") + postgresql_message(b"P", b"\0select 2\0\0\0"))
+    driver.service(postgresql_message(b"C", b"SELECT 1\0") + READY_FOR_QUERY + postgresql_message(b"1"))
+    driver.client(postgresql_message(b"S"))
+    driver.service(READY_FOR_QUERY)
+    driver.set_faults(fault("postgresql_error"))
+    received = answer_a_read(driver)
+    assert b"SELECT 1" in received
+    assert b"SET" not in received
+
+
+def test_a_row_in_a_pipeline_does_not_end_its_response() -> None:
+    """A value that ends in Z, followed by one of five bytes, looks like the start of ReadyForQuery."""
+    driver = start_session()
+    driver.client(postgresql_message(b"Q", b"select * from orders\0") * 2)
+    row = postgresql_message(b"D", b"\0\2" + b"\0\0\0\x0612:00Z" + b"\0\0\0\5ready")
+    response = row + postgresql_message(b"C", b"SELECT 1\0") + READY_FOR_QUERY
+    driver.service(response)
+    driver.set_faults(fault("postgresql_error"))
+    received = answer_a_read(driver, earlier_response=response)
+    assert received.count(b"SELECT 1") == 2
+    assert b"SET" not in received

@@ -37,6 +37,7 @@ _ROLLBACK_COMPLETE: Final = b"C\0\0\0\x0dROLLBACK\0"
 _PARSE_AND_BIND_COMPLETE: Final = b"1\0\0\0\x042\0\0\0\x04"
 _APPLICATION_NAME: Final = re.compile(rb"\0application_name\0([^\0]*)")
 _READ_ONLY_SQLSTATE: Final = b"\0C25006\0"
+_READY_FOR_QUERY: Final = re.compile(rb"Z\0\0\0\x05[ITE]")
 _READY_THEN_ASYNCHRONOUS: Final = re.compile(rb"Z\0\0\0\x05[ITE](?=[ANS]\0\0)")
 """ReadyForQuery, followed by a notification, a notice or a ParameterStatus."""
 _FATAL_SEVERITY: Final = b"\0VFATAL\0"
@@ -46,6 +47,8 @@ _OVERLAP_BYTES: Final = len(_ERROR_SEVERITY) - 1
 _ERROR_SEARCH_BYTES: Final = 8 * 1024  # Only this many bytes at the end of a read are searched for errors.
 _READY_FOR_QUERY_BYTES: Final = len(postgres_codec.READY_FOR_QUERY_HEADER) + 1
 _CONNECT_OPERATION: Final = "connect"
+_EXTENDED_QUERY_MESSAGES: Final = frozenset({b"P", b"B", b"D", b"E", b"C", b"H"})
+"""Parse, Bind, Describe, Execute, Close and Flush."""
 
 
 class PostgresRequest(NamedTuple):
@@ -63,6 +66,7 @@ class PostgresFilter(RequestResponseFilter):
     """Tracks the statements and responses of one PostgreSQL connection."""
 
     __slots__ = (
+        "_awaits_sync",
         "_backend_reader",
         "_bound_name",
         "_encryption_requested",
@@ -103,6 +107,9 @@ class PostgresFilter(RequestResponseFilter):
         # The operation name of the last Bind, which the next Sync records in the statistics. It is None after the end
         # of COPY data, because an earlier Sync has already recorded the COPY.
         self._bound_name: str | None = ""
+        # Whether the client has sent messages of the extended protocol since its last Sync. The server may answer
+        # them at once, so their replies can follow an earlier ReadyForQuery although no further request is pending.
+        self._awaits_sync = False
         self._response_failed = False  # Whether the current response contains an error.
         # Maps each marker's number to the error that the client receives in place of the server's error.
         self._errors_by_marker: dict[int, bytes] = {}
@@ -242,18 +249,21 @@ class PostgresFilter(RequestResponseFilter):
     def _track_ready_messages(self, data: bytes) -> None:
         previous_tail = self._server_tail
         self._server_tail = (previous_tail + data[-_OVERLAP_BYTES:])[-_OVERLAP_BYTES:]
-        if len(self.command_timer.pending_requests) > 1:  # In a pipeline, responses can end anywhere in the data.
-            *responses, remainder = (previous_tail + data).split(postgres_codec.READY_FOR_QUERY_HEADER)
-            # A response that ended within the previous read has already been counted.
-            del responses[: previous_tail[:-1].count(postgres_codec.READY_FOR_QUERY_HEADER)]
-            if responses and not remainder:  # The status byte of the last ReadyForQuery has not arrived yet.
-                remainder = responses.pop()
-            for response in responses:
-                self._on_response_complete(failed=_ERROR_SEVERITY in response)
+        # In a pipeline, responses can end anywhere in the data.
+        if self._awaits_sync or len(self.command_timer.pending_requests) > 1:
+            window = previous_tail + data
+            last_ready = b""
+            start = 0
+            for ready in _READY_FOR_QUERY.finditer(window):
+                if ready.end() > len(previous_tail):  # One that ended within the previous read is already counted.
+                    self._on_response_complete(failed=_ERROR_SEVERITY in window[start : ready.start()])
+                    last_ready = ready[0]
+                start = ready.end()
+            remainder = window[start:]
             self._response_failed = self._response_failed or _ERROR_SEVERITY in remainder
-            if responses and len(remainder) > 1 and not self.command_timer.pending_requests:
-                self._server_tail = postgres_codec.READY_FOR_QUERY_HEADER + remainder[:1]
-                self._track_idle_data(remainder[1:])
+            if last_ready and remainder and not self.command_timer.pending_requests:
+                self._server_tail = last_ready
+                self._track_idle_data(remainder)
             return
         self._response_failed = self._response_failed or _ERROR_SEVERITY in previous_tail + data[-_ERROR_SEARCH_BYTES:]
         if self._server_is_ready:
@@ -279,6 +289,7 @@ class PostgresFilter(RequestResponseFilter):
         Each Query and each Sync gets one response. All statements between two Syncs therefore count as one operation,
         which is named after the last of them.
         """
+        self._awaits_sync = kind in _EXTENDED_QUERY_MESSAGES
         if kind == b"B":  # Bind
             prepared_name = body.split(b"\0", 2)[1] if b"\0" in body else b""
             if (sql_and_name := self._prepared_statements.pop(prepared_name, None)) is not None:
@@ -313,7 +324,8 @@ class PostgresFilter(RequestResponseFilter):
                 # The client has pipelined this statement behind a response that began before the fault.
                 toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
             return replacement
-        mode.expect_earlier_responses(len(self.command_timer.pending_requests))
+        if mode.has_missed_requests:
+            mode.expect_earlier_responses(self.command_timer.pending_count)
         sql = None
         if request.kind == b"B":
             prepared_name = request.body.partition(b"\0")[2].partition(b"\0")[0]

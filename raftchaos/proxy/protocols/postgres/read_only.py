@@ -3,7 +3,8 @@
 Each statement is preceded by `SET transaction_read_only = on`, which the server forgets when the transaction ends.
 Nothing is therefore left in the session, even if a pooler hands it to another client or the proxy is killed. Within a
 transaction block, a savepoint surrounds the two statements. Releasing it restores the access mode, so a transaction
-that outlasts the fault can write again.
+that outlasts the fault can write again. Such a transaction takes its snapshot before it becomes read-only, because the
+server would otherwise exempt it from the checks of the isolation level SERIALIZABLE for good.
 
 The added statements become part of the text of a Query, and are messages of their own in the extended protocol. The
 client does not see their replies. See https://www.postgresql.org/docs/current/protocol-flow.html.
@@ -26,14 +27,20 @@ from raftchaos.proxy.protocols.sql_statements import Statement, split_statements
 _NAME: Final = b"raftchaos_read_only"
 _SET_READ_ONLY: Final = b"SET transaction_read_only = on"  # SET TRANSACTION would warn outside of a block.
 _SAVEPOINT: Final = b"SAVEPOINT " + _NAME
+_TAKE_SNAPSHOT: Final = b"SELECT WHERE false"
 _RELEASE: Final = b"RELEASE " + _NAME
 _SHOW_READ_ONLY: Final = b"SHOW transaction_read_only"
 
 _CONTROL: Final = re.compile(
     r"(?:(?P<begins>begin|start)|(?P<ends>(?:commit|end|rollback|abort)(?!.*\b(?:to|and chain)\b)|prepare transaction)"
-    r"|commit|end|rollback|abort|savepoint|release|set|reset|discard|deallocate|close|unlisten|alter system)\b"
+    r"|commit|end|rollback|abort|savepoint|release|set|reset|discard|deallocate|close|unlisten|alter system|lock"
+    r"|show(?! (?:transaction_read_only|all)\b)"
+    r"|identify_system|timeline_history|start_replication|\w+_replication_slot|base_backup|upload_manifest)\b"
 )
-"""The statements that are sent unchanged, because a standby executes them and a savepoint or block may break them."""
+"""The statements that are sent unchanged, because a standby executes them and an added statement may break them.
+
+The last ones are the commands of the replication protocol, which are not SQL.
+"""
 _WRITE_TAG: Final = re.compile(rb"INSERT|UPDATE|DELETE|MERGE|TRUNCATE|CREATE|DROP|ALTER(?! SYSTEM)")
 _ERROR_POSITION: Final = re.compile(rb"(?<=\0P)\d{1,9}(?=\0)")
 _REPLY_BY_REQUEST: Final = {b"P": b"1", b"B": b"2", b"C": b"3", b"E": b"C", b"S": b"Z", b"F": b"Z"}
@@ -60,7 +67,7 @@ class _Reply(NamedTuple):
     """For a Query, the offset and the length of each added text, in characters."""
 
 
-_HIDDEN_REPLIES: Final = {kind: _Reply(kind, _Origin.PROXY) for kind in (b"1", b"2", b"3", b"C", b"D")}
+_HIDDEN_REPLIES: Final = {kind: _Reply(kind, _Origin.PROXY) for kind in (b"1", b"2", b"3", b"C", b"D", b"T")}
 
 
 class ReadOnlyMode:
@@ -71,6 +78,8 @@ class ReadOnlyMode:
         """The counters of the fault, or None once it has ended and only replies are outstanding."""
         self.buffer = b""
         """The incomplete start of a message from the server."""
+        self.has_missed_requests = True
+        """Whether requests may have been sent without this object's knowledge. See `expect_earlier_responses`."""
         self._remaining_bytes = 0  # The rest of a message from the server that is relayed without inspection.
         self._replies: deque[_Reply] = deque()
         self._in_block = transaction_status != b"I"  # The expected state after all messages that were sent.
@@ -92,9 +101,13 @@ class ReadOnlyMode:
     # ---- Requests
 
     def expect_earlier_responses(self, count: int) -> None:
-        """Account for the unanswered Query and Sync messages that were sent before this object knew of them."""
-        if count and not self._replies:
-            self._replies.extend([_Reply(b"Z", _Origin.CLIENT)] * count)
+        """Account for missed requests while the fault is active. `count` is the number of all outstanding responses."""
+        if self.effect is None:
+            return
+        self.has_missed_requests = False
+        missed_count = count - sum(reply.kind == b"Z" for reply in self._replies)
+        if missed_count > 0:
+            self._replies.extend([_Reply(b"Z", _Origin.CLIENT)] * missed_count)
             self._in_block = False  # The state is unknown, and a savepoint would fail outside of a block.
             self._has_failed = True
 
@@ -118,6 +131,8 @@ class ReadOnlyMode:
             if kind in _REPLY_BY_REQUEST:
                 origin = _Origin.READ_ONLY_CLIENT if kind == b"E" and self._is_read_only else _Origin.CLIENT
                 self._replies.append(_Reply(_REPLY_BY_REQUEST[kind], origin))
+        else:
+            self.has_missed_requests = True
         return added
 
     def _before_bind(self, sql: bytes | None) -> bytes:
@@ -127,7 +142,7 @@ class ReadOnlyMode:
         self._executes_control = control is not None or not sql
         if not self._executes_control:
             self._may_commit = self._may_commit or text.startswith(("call", "do"))
-            return self._enter()
+            return self._enter(text)
         added = self._leave()
         if control is not None:
             self._track_block(control)
@@ -139,12 +154,19 @@ class ReadOnlyMode:
         if control.lastgroup is not None:
             self._in_block = control.lastgroup == "begins"
 
-    def _enter(self) -> bytes:
+    def _preamble(self, text: str) -> tuple[bytes, ...]:
+        """Return the statements that go ahead of a statement with this `Statement.text`."""
+        if not self._in_block:
+            return (_SET_READ_ONLY,)
+        if text.startswith("show"):  # SHOW takes no snapshot, so the client may still set the isolation level.
+            return _SAVEPOINT, _SET_READ_ONLY
+        return _SAVEPOINT, _TAKE_SNAPSHOT, _SET_READ_ONLY
+
+    def _enter(self, text: str = "") -> bytes:
         if self._is_read_only or self.effect is None:
             return b""
         self._is_read_only = True
-        savepoint = self._execute(_SAVEPOINT) if self._in_block else b""
-        return savepoint + self._execute(_SET_READ_ONLY)
+        return b"".join(map(self._execute, self._preamble(text)))
 
     def _leave(self) -> bytes:
         added = b""
@@ -187,8 +209,10 @@ class ReadOnlyMode:
                 self._end_run(previous, insertions)
                 self._track_block(control)
             elif previous is None:
-                for added in (_SAVEPOINT, _SET_READ_ONLY) if self._in_block else (_SET_READ_ONLY,):
+                for added in self._preamble(statement.text):
                     insertions.append((statement.start, added + b";"))
+                    if added == _TAKE_SNAPSHOT:
+                        self._replies.append(_HIDDEN_REPLIES[b"T"])
                     self._replies.append(_HIDDEN_REPLIES[b"C"])
             self._replies.append(_Reply(b"C", _Origin.CLIENT if control else _Origin.READ_ONLY_CLIENT))
             previous = None if control else statement
