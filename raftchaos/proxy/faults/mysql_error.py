@@ -9,6 +9,7 @@ from raftchaos.model.faults.proxy.mysql_error import ERROR_NUMBERS, MySqlErrorPa
 from raftchaos.proxy.faults.base import StatementFault
 from raftchaos.proxy.protocols.mysql.codec import error_payload, read_only_error
 from raftchaos.proxy.protocols.mysql.filter import MySqlRequest
+from raftchaos.proxy.protocols.sql_statements import split_statements
 
 _ERRORS: Final = {
     "deadlock": ("40001", "Deadlock found when trying to get lock; try restarting transaction"),
@@ -22,6 +23,10 @@ _SHOW_READ_ONLY: Final = re.compile(
     r"\s*show\s+(?:global\s+)?variables\s+like\s+'((super_)?read_only)'[\s;]*", re.IGNORECASE
 )
 _SELECT_READ_ONLY: Final = re.compile(r"\s*select\s+(@@(?:global\.)?(super_)?read_only)[\s;]*", re.IGNORECASE)
+_REFUSED_BY_REPLICA: Final = re.compile(
+    r"start transaction\b.*\bread write|lock tables?\b.* write\b|(?:analyze|optimize) tables?\b"
+)
+"""The statements that a replica refuses although they succeed after `SET TRANSACTION READ ONLY`."""
 
 
 class MySqlError(StatementFault):
@@ -37,11 +42,18 @@ class MySqlError(StatementFault):
 
     def error_reply(self, request: MySqlRequest) -> bytes | None:
         is_login = not request.statement
-        if is_login != self.refuses_logins or not (is_login or self.command_to_refuse(request.statement)):
+        if is_login != self.refuses_logins or not (is_login or self._refuses(request.statement)):
             return None
         if self._error == "read_only":
             return read_only_error(is_mariadb=request.is_mariadb)
         return error_payload(ERROR_NUMBERS[self._error], *_ERRORS[self._error])
+
+    def _refuses(self, query: str) -> bool:
+        if self.imitates_replica:
+            statements = split_statements(query.encode(), mysql=True)
+            if any(_REFUSED_BY_REPLICA.match(statement.text) for statement in statements):
+                return True
+        return self.command_to_refuse(query) is not None
 
     def override_state_query(self, request: MySqlRequest) -> bytes | None:
         """If `request` queries `read_only` or `super_read_only`, return a query that reports it as enabled.

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import pymysql
 import pytest
+from pymysql.constants import CLIENT
 
+from raftchaos.proxy.protocols.mysql.codec import encode_query
 from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
 from raftchaos.testing.chaos import Chaos, Proxy
 from tests.applications.installation import install_server
@@ -60,6 +64,8 @@ SESSIONS = [
     ["begin", "select * from orders", "select store()", "call put()", "commit", "select store()"],
     ["set autocommit = 0", "select store()", "select * from orders", "select store()", "rollback", "select store()"],
     ["prepare p from 'select 1'", "execute p", "drop prepare p"],
+    ["start transaction read write", "lock tables orders write", "analyze table orders", "optimize table orders"],
+    ["lock tables orders read", "unlock tables", "select 1 / 0", "select @@warning_count"],
 ]
 
 
@@ -138,6 +144,84 @@ def test_nothing_is_read_only_after_the_fault(proxy: Proxy) -> None:
         for cursor in [*cursors, implicit_transaction] * 2:
             assert cursor.execute("insert into written values (1)") == 1
         cursors[-1].execute("rollback to a")
+
+
+def test_a_restarted_transaction_keeps_its_isolation_level(server: Server, proxy: Proxy) -> None:
+    with connect(proxy.port, autocommit=True) as connection, connect(server.port) as other:
+        with proxy.mysql_error() as fault:
+            fault.may_be_untouched = True
+            for statement in ("set transaction isolation level read uncommitted", "begin", "select * from orders"):
+                connection.query(statement)
+        other.query("insert into orders values (8)")
+        assert connection.query("select * from orders where id = 8") == 1
+
+
+def test_the_client_keeps_its_own_access_mode(proxy: Proxy) -> None:
+    with connect(proxy.port, autocommit=True, client_flag=CLIENT.MULTI_STATEMENTS) as connection:
+        connection.query("set session transaction read only")
+        with proxy.mysql_error() as fault:
+            fault.may_be_untouched = True
+            connection.query("set autocommit = 1; set session transaction read write")
+        assert connection.query("insert into written values (1)") == 1
+
+
+def test_a_second_fault_forgets_the_transaction_of_the_first(proxy: Proxy) -> None:
+    with connect(proxy.port, autocommit=True) as connection:
+        with proxy.mysql_error() as fault:
+            fault.may_be_untouched = True
+            connection.query("start transaction read only")
+        connection.commit()
+        with proxy.mysql_error(), pytest.raises(pymysql.OperationalError, match="1290"):
+            connection.query("select store()")
+
+
+def send_without_waiting(connection: Any, *statements: str) -> None:
+    """Pipeline statements, as MariaDB's connectors do. `read_response` then reads one response at a time."""
+    client_socket: socket.socket = connection._sock
+    client_socket.sendall(b"".join(encode_query(statement.encode(), 0) for statement in statements))
+
+
+def read_response(connection: Any) -> None:
+    connection._next_seq_id = 1
+    connection._read_query_result()
+
+
+def test_a_function_that_is_pipelined_behind_a_commit_fails(proxy: Proxy) -> None:
+    with connect(proxy.port, autocommit=True) as connection, proxy.mysql_error():
+        connection.begin()
+        send_without_waiting(connection, "commit", "select store()")
+        read_response(connection)
+        with pytest.raises(pymysql.OperationalError, match="1290"):
+            read_response(connection)
+
+
+def test_a_write_that_is_pipelined_at_the_end_of_the_fault_is_committed(server: Server, proxy: Proxy) -> None:
+    with connect(proxy.port, autocommit=True) as connection, connect(server.port, autocommit=True) as other:
+        other.query("do get_lock('gate', 0)")
+        with proxy.mysql_error() as fault:
+            fault.may_be_untouched = True
+            connection.begin()
+            send_without_waiting(connection, "select 1", "do get_lock('gate', 60)", "commit")
+            read_response(connection)
+        send_without_waiting(connection, "insert into written values (9)")
+        other.query("do release_lock('gate')")
+        for _ in range(3):
+            read_response(connection)
+        assert other.query("select * from written where id = 9") == 1
+
+
+def test_a_long_upload_is_not_taken_for_commands(server: Server, proxy: Proxy, tmp_path: Path) -> None:
+    """The file has 600 packets, so their sequence ID is twice 0, like that of a command."""
+    file = tmp_path / "rows"
+    file.write_text(("1".zfill(1023) + "\n") * 600)
+    server.root.query("set global local_infile = on")
+    with (
+        connect(proxy.port, local_infile=True, max_allowed_packet=1024, read_timeout=20) as connection,
+        proxy.mysql_error(error="lock_wait_timeout", match={"query": "delete*"}),
+    ):
+        assert connection.query(f"load data local infile '{file}' into table written") == 600
+        with pytest.raises(pymysql.OperationalError, match="1205"):
+            connection.query("delete from written")
 
 
 def test_a_function_in_an_older_transaction_is_a_miss(proxy: Proxy) -> None:

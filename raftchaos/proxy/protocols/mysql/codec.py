@@ -16,6 +16,7 @@ from raftchaos.proxy.protocols.request_response import ProtocolError, RequestFra
 
 MAX_PARSED_BYTES: Final = 4 * 1024  # Only the start of a packet is read.
 HEADER_BYTES: Final = 4  # Three bytes of length, and the sequence ID.
+_SEQUENCE_IDS: Final = 256  # After this many packets of one command or response, the sequence ID starts at 0 again.
 _MAX_PAYLOAD_BYTES: Final = 0xFFFFFF  # The next packet continues a packet of this size.
 
 # Capabilities. Those of MariaDB alone are the bits from 32.
@@ -55,18 +56,20 @@ class Packet(NamedTuple):
     """The start of a packet."""
 
     sequence_id: int
-    """The sequence ID, which is 0 for the first packet of a command."""
+    """The sequence ID, which is 0 only for the first packet of a command. If it has wrapped around, it is 256."""
     payload: bytes
 
 
 class PacketReader:
     """Splits a byte stream into packet fragments. A packet that continues a longer one has no `Packet` of its own."""
 
-    __slots__ = ("_is_continued", "buffer", "remaining_bytes")
+    __slots__ = ("_is_continued", "buffer", "is_wrapping_around", "remaining_bytes")
 
     def __init__(self) -> None:
         self._is_continued = False
         self.buffer = b""
+        self.is_wrapping_around = False
+        """Whether a next packet with the sequence ID 0 continues an upload, and is not a command."""
         self.remaining_bytes = 0
         """The number of bytes of the current packet that have not been yielded yet."""
 
@@ -83,8 +86,11 @@ class PacketReader:
                 parsed_end = offset + HEADER_BYTES + min(payload_size, MAX_PARSED_BYTES)
                 if len(data) < parsed_end:
                     break
+                sequence_id = data[offset + 3] or (_SEQUENCE_IDS if self.is_wrapping_around else 0)
                 if not self._is_continued:
-                    packet = Packet(data[offset + 3], data[offset + HEADER_BYTES : parsed_end])
+                    packet = Packet(sequence_id, data[offset + HEADER_BYTES : parsed_end])
+                # An empty packet ends the file of LOAD DATA LOCAL.
+                self.is_wrapping_around = sequence_id == _SEQUENCE_IDS - 1 and payload_size > 0
                 self._is_continued = payload_size == _MAX_PAYLOAD_BYTES
                 self.remaining_bytes = HEADER_BYTES + payload_size
             consumed_bytes = min(self.remaining_bytes, len(data) - offset)
@@ -228,7 +234,7 @@ class ResponseParser:
 
 def encode_packet(sequence_id: int, payload: bytes) -> bytes:
     """Return a packet whose payload is shorter than 16 MiB."""
-    return len(payload).to_bytes(3, "little") + bytes([sequence_id]) + payload
+    return len(payload).to_bytes(3, "little") + bytes([sequence_id % _SEQUENCE_IDS]) + payload
 
 
 def encode_query(sql: bytes, capabilities: int) -> bytes:

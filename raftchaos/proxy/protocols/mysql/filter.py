@@ -115,6 +115,8 @@ class MySqlFilter(RequestResponseFilter):
         return b"MariaDB" in self._greeting
 
     def set_toxics(self, toxics: Sequence[Toxic], now: float, out: list[Command]) -> None:
+        if not (self.toxics or self.has_pending_work):
+            self._read_only_mode = None  # It has not seen the responses since the previous fault.
         super().set_toxics(toxics, now, out)
         self._read_only_toxic = next((toxic for toxic in self.toxics if toxic.read_only_effect is not None), None)
 
@@ -146,7 +148,8 @@ class MySqlFilter(RequestResponseFilter):
             size = len(data) - HEADER_BYTES
             # Most reads are exactly one short COM_QUERY, which does not need the packet reader.
             is_query = size < codec.MAX_PARSED_BYTES and data[:5] == (size & 0xFFFF).to_bytes(4, "little") + b"\3"
-            if is_query and self._handshake_response_seen and not (reader.remaining_bytes or reader.buffer):
+            is_between_commands = not (reader.remaining_bytes or reader.buffer or reader.is_wrapping_around)
+            if is_query and is_between_commands and self._handshake_response_seen:
                 sql = codec.query_text(data[HEADER_BYTES:], self._capabilities)
                 self.command_timer.on_request(statement_name(sql, mysql=True))
             else:
@@ -295,7 +298,7 @@ class MySqlFilter(RequestResponseFilter):
             if len(request.payload) == codec.MAX_PARSED_BYTES and request.payload[:1] == codec.COM_QUERY:
                 texts.append("")  # More statements may follow in the part that is not read.
             response.may_write = may_hide_write(texts)
-        for added_sql in mode.before_command(sql, texts, is_active=is_active):
+        for added_sql in mode.before_command(sql, texts, is_active=is_active, is_pipelined=bool(self._responses)):
             parser = codec.ResponseParser(ResponseFormat.RESULTS, self._capabilities)
             self._responses.append(_Response(parser, added_sql=added_sql))
             self.pipeline.emit(UPSTREAM, None, codec.encode_query(added_sql, self._capabilities), now, out)
@@ -360,6 +363,8 @@ class MySqlFilter(RequestResponseFilter):
         failed = last_payload[:1] == ERR
         if response.added_sql == SET_READ_ONLY:
             mode.on_set_response(failed=failed)
+        elif effect is not None and response.added_sql and failed:
+            effect.add(MissCause.POSSIBLE_WRITE)
         if effect is not None and response.may_write and mode.is_writable and not failed:
             effect.add(MissCause.POSSIBLE_WRITE)
         if last_payload.startswith(_DEADLOCK):
