@@ -319,11 +319,15 @@ def read_config(path: Path) -> dict[str, Any]:
         raise UsageError(f"found {len(documents)} documents in {path}, expected one mapping of settings")
     origin = documents[0].origin
     data: dict[str, Any] = {}
-    if isinstance(documents[0].data, dict):
+    violation = WrongType("a mapping of settings, such as `name: node-1`")
+    if not isinstance(documents[0].data, dict):
+        problems.add(origin, (), "no mapping", violation)
+    elif documents[0].data and documents[0].data.keys().isdisjoint(SETTING_KEYS):
+        # The keys are not quoted, because a link may have led to an unrelated file that holds a secret.
+        problems.add(origin, (), "no known setting", violation)
+    else:
         data = documents[0].data
         _check_keys(data, origin, problems)
-    else:
-        problems.add(origin, (), "no mapping", WrongType("a mapping of settings, such as `name: node-1`"))
     _raise_config_problems(problems)
     return data
 

@@ -33,6 +33,9 @@ def parse_accepted(text: str, file: str) -> tuple[AcceptedFinding, ...]:
     problems = Problems()
     documents = read_yaml(text, file, problems, known_fields=["accepted"])
     problems.raise_if_any()
+    # The keys are not quoted, because a link may have led to an unrelated file that holds a secret.
+    if any(isinstance(raw.data, dict) and raw.data and "accepted" not in raw.data for raw in documents):
+        raise UsageError(f"{file} is not a valid list of accepted findings: it has no `accepted`", hint=_REPAIR_HINT)
     try:
         contents = [msgspec.convert(document.data, _AcceptedFile) for document in documents]
     except msgspec.ValidationError as error:

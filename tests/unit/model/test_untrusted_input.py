@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from raftchaos.address import is_host
-from raftchaos.errors import InvalidDocument
+from raftchaos.config import read_config
+from raftchaos.errors import InvalidDocument, RaftchaosError
 from raftchaos.model.loader import load_documents
 from raftchaos.model.spec.write_audit import StoreUrl, parse_store_url
+from raftchaos.report.scan.accepted import parse_accepted
 
 
 @pytest.mark.parametrize(
@@ -30,6 +34,16 @@ def test_an_error_quotes_nothing_from_a_file_that_is_no_document(content: str) -
     report = f"{raised.value} {raised.value.details}"
     assert "canary" not in report
     assert "4711" not in report
+
+
+@pytest.mark.parametrize("content", ["canary: x", "TOKEN=canary: x", "canary", "- canary", "a: *canary"])
+def test_an_error_quotes_nothing_from_an_unrelated_file_of_settings(content: str, tmp_path: Path) -> None:
+    file = tmp_path / "linked.yaml"
+    file.write_text(content)
+    for read in (lambda: read_config(file), lambda: parse_accepted(content, file.name)):
+        with pytest.raises(RaftchaosError) as raised:
+            read()
+        assert "canary" not in f"{raised.value} {raised.value.details}"
 
 
 def test_a_store_url_is_decoded_once() -> None:
