@@ -19,9 +19,12 @@ points to that folder, so the files are imported, checked and installed as the s
 """
 
 import gc
+import sys
 
 EXIT_INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
+_EXIT_UNUSABLE_MACHINE = 5
+"""The exit code of `HostEnvironmentError`."""
 PEER_VARIABLE = "RAFTCHAOS_PEER"
 """The environment variable that provides the default of `--peer`."""
 
@@ -39,6 +42,9 @@ def start() -> int:
 
     Ctrl-C prints no traceback, even while modules are still being imported.
     """
+    if sys.platform == "win32":
+        print("error: raftchaos does not run on Windows itself; install and run it in WSL", file=sys.stderr)
+        return _EXIT_UNUSABLE_MACHINE
     reduce_garbage_collection()
     try:
         from raftchaos.cli.main import run_and_exit

@@ -11,6 +11,8 @@ import time
 from functools import partial
 from typing import Protocol
 
+from raftchaos import portability
+
 
 class Clock(Protocol):
     """A monotonic clock and a wall clock."""
@@ -26,7 +28,7 @@ class SystemClock:
     """The real clocks of this machine."""
 
     # `partial` avoids a Python stack frame, which matters because the clock is called for every socket read.
-    boot = staticmethod(partial(time.clock_gettime, time.CLOCK_BOOTTIME))
+    boot = staticmethod(partial(time.clock_gettime, portability.BOOT_CLOCK))
     wall = staticmethod(time.time)
 
 

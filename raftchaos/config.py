@@ -23,7 +23,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.address import (
     DEFAULT_API,
     is_host,
@@ -198,8 +198,32 @@ def _check_settings(settings: PeerSettings) -> None:
             )
     _check_identity(settings)
     _check_toxiproxy(settings)
+    if not portability.IS_LINUX:
+        _check_serves_only_own_user(settings)
     if len(settings.proxies) > limits.MAX_PROXIES:
         raise UsageError(f"found {len(settings.proxies)} proxies, expected at most {limits.MAX_PROXIES}")
+
+
+def _check_serves_only_own_user(settings: PeerSettings) -> None:
+    """Refuse the settings that let other users or machines call a peer that has no sandbox."""
+    addresses = {"--listen": settings.listen, "--raft-listen": settings.raft_listen, "--join": settings.join}
+    opening_options = [
+        f"{flag} {address}"
+        for flag, address in addresses.items()
+        if address is not None and not is_loopback(parse_address(address)[0])
+    ]
+    unauthenticated_access = {
+        "--insecure": settings.insecure,
+        "--toxiproxy-listen": settings.toxiproxy_listen,
+        "--metrics-allow": settings.metrics_allow,
+    }
+    opening_options += [flag for flag, value in unauthenticated_access.items() if value]
+    if opening_options:
+        raise UsageError(
+            f"found {', '.join(opening_options)}, but this peer may serve only its own user on loopback, because the "
+            "sandbox needs Linux",
+            hint="leave that out, or run the peer in a Linux container or virtual machine",
+        )
 
 
 def _check_toxiproxy(settings: PeerSettings) -> None:

@@ -7,7 +7,6 @@ import errno
 import fcntl
 import os
 import stat
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
@@ -17,7 +16,6 @@ from raftchaos.hints import RunCommand
 
 DISK_FULL_ERRNOS: Final = (errno.ENOSPC, errno.EDQUOT)
 """The error numbers for a full disk (no blocks or no inodes) and for an exhausted quota."""
-_MAX_SOCKET_PATH_BYTES: Final = 107  # The kernel's limit for the path of a Unix socket.
 
 
 def absolute_path(path: Path | str) -> Path:
@@ -136,22 +134,6 @@ def directory_id(folder: Path) -> str:
     """
     status = folder.stat()
     return f"{status.st_dev}:{status.st_ino}"
-
-
-@contextlib.contextmanager
-def short_socket_path(path: Path) -> Iterator[str]:
-    """Yield a path to the Unix socket at `path` that is short enough for the kernel. Raises OSError.
-
-    A path that is too long is replaced with one through /proc/self/fd, which is valid only within the context.
-    """
-    if len(os.fsencode(path)) <= _MAX_SOCKET_PATH_BYTES:
-        yield str(path)
-        return
-    directory_fd = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        yield f"/proc/self/fd/{directory_fd}/{path.name}"
-    finally:
-        os.close(directory_fd)
 
 
 def open_lock(path: Path) -> int:

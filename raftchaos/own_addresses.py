@@ -7,11 +7,14 @@ has many spellings, so the check asks the kernel where a connection would go, in
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 import socket
 import struct
 from collections.abc import Iterable
 from typing import Final
+
+from raftchaos import portability
 
 Listener = tuple[str, int]
 """The IP address and port of a listening socket. A wildcard address stands for all addresses of this machine."""
@@ -68,6 +71,8 @@ def _parse_ip(host: str) -> _IpAddress:
 
 def _is_local_address(address: _IpAddress) -> bool:
     """Return whether an address belongs to this machine, according to the kernel's routing table."""
+    if not portability.IS_LINUX:
+        return address.is_loopback or _may_bind(address)
     address_bytes = address.packed
     family = socket.AF_INET if address.version == 4 else socket.AF_INET6
     # A `struct rtmsg`, followed by one attribute that holds the destination.
@@ -78,3 +83,13 @@ def _is_local_address(address: _IpAddress) -> bool:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW) as netlink:
         netlink.send(struct.pack("IHH8x", _NLMSG_HEADER_BYTES + len(query), _RTM_GETROUTE, _NLM_F_REQUEST) + query)
         return netlink.recv(_MAX_NETLINK_REPLY_BYTES)[_ROUTE_TYPE_OFFSET] == _RTN_LOCAL
+
+
+def _may_bind(address: _IpAddress) -> bool:
+    """Return False only if the kernel says that an address is not its own. In doubt, the address counts as local."""
+    with socket.socket(socket.AF_INET if address.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as udp_socket:
+        try:
+            udp_socket.bind((str(address), 0))
+        except OSError as error:
+            return error.errno != errno.EADDRNOTAVAIL
+    return True

@@ -21,6 +21,8 @@ def raftchaos(pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFact
 
     All processes of a test run share one raftchaos server, which starts when a test first needs it.
     """
+    if sys.platform == "win32":
+        pytest.skip("raftchaos does not run on Windows itself; run these tests in WSL")
     from raftchaos.testing.chaos import Chaos
     from raftchaos.testing.shared_peer import join_shared_peer
 

@@ -27,7 +27,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.address import UNIX_PREFIX, parse_address, parse_service, unix_socket_name
 from raftchaos.agent.proxy_config import bound_address, listen_on
 from raftchaos.clock import Clock
@@ -278,7 +278,7 @@ class TemporaryProxyManager:
         directory = runtime_directory()
         prefix = f"proxy-{hashlib.sha256(os.fsencode(self._peer.data_dir.absolute())).hexdigest()[:16]}-"
         current_addresses = {proxy.spec.listen for proxy in self._proxies.values()}
-        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        sock = portability.nonblocking_unix_socket()
         try:
             for file in directory.glob(f"{prefix}*"):  # A peer that was killed has left its files behind.
                 if f"{UNIX_PREFIX}{file}" not in current_addresses:

@@ -14,8 +14,6 @@ from __future__ import annotations
 import ipaddress
 import os
 import pwd
-import socket
-import struct
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import lru_cache
@@ -24,7 +22,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.address import is_ip_address
 from raftchaos.clock import Clock
 from raftchaos.core.fsm.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
@@ -41,7 +39,6 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 # After this many failed authentications in a minute, further failures from the address raise TooManyFailures.
 _MAX_FAILURES_PER_MINUTE: Final = 20
-_PEER_CREDENTIALS: Final = struct.Struct("3i")  # The result of SO_PEERCRED, `struct ucred`: pid, uid, gid.
 _MAX_QUOTED_HOST_CHARS: Final = 200
 _HOST_CACHE_SIZE: Final = 64  # A small cache suffices, because nearly all callers use the same host name.
 
@@ -184,8 +181,7 @@ class Guard:
         sock = request.transport.get_extra_info("socket") if request.transport is not None else None
         if sock is None:
             raise Unauthenticated("the connection was closed before the caller could be identified")
-        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
-        _, uid, _ = _PEER_CREDENTIALS.unpack(credentials)
+        uid = portability.private_socket_credentials(sock).uid
         if uid not in (0, os.geteuid()):
             raise Forbidden(f"this socket belongs to the user with uid {os.geteuid()}, but the caller has uid {uid}")
         return Caller(os_user_name(uid), Role.ADMIN, "", SOCKET)
@@ -221,6 +217,12 @@ class Guard:
         return None
 
     def _if_valid(self, caller: Caller) -> Caller | None:
+        """Return the holder of a token or of a user's certificate, or None if those credentials have ended."""
+        if not portability.IS_LINUX:
+            raise Forbidden(
+                "this peer serves only the user who started it, because the sandbox for other callers needs Linux",
+                hint="run the command as that user, without a token or a stored login",
+            )
         return caller if has_valid_credentials(caller, self._services.state, self._clock) else None
 
     # ---- Authorization

@@ -19,6 +19,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from raftchaos import portability
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.subprocesses import seccomp
 
@@ -52,7 +53,7 @@ _libc: Final = ctypes.CDLL(None, use_errno=True)
 
 def check_support() -> None:
     """Raise CaptureUnavailable if this machine is known not to support capture."""
-    if platform.system() != "Linux" or seccomp.current_architecture() is None:
+    if not portability.IS_LINUX or seccomp.current_architecture() is None:
         raise CaptureUnavailable(UnavailableReason.UNSUPPORTED_PLATFORM)
     if tuple(map(int, re.findall(r"\d+", platform.release())[:2])) < _MIN_KERNEL:
         raise CaptureUnavailable(UnavailableReason.OLD_KERNEL)

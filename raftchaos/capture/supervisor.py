@@ -29,6 +29,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from raftchaos import portability
 from raftchaos.capture.interceptor import Interceptor
 from raftchaos.capture.messages import (
     MAX_MESSAGE_BYTES,
@@ -76,7 +77,7 @@ _PR_SET_CHILD_SUBREAPER: Final = 36
 
 def become_subreaper() -> None:
     """Make orphaned descendants the children of this process. Only Linux can do that."""
-    if sys.platform == "linux":
+    if portability.IS_LINUX:
         ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
 

@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, TypeVar
 
+from raftchaos import portability
 from raftchaos.address import parse_address
 from raftchaos.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
 from raftchaos.errors import TooLarge
@@ -72,7 +73,7 @@ class PeerConnection:
     async def _connect(self, endpoint: HttpEndpoint) -> None:
         loop = asyncio.get_running_loop()
         if endpoint.unix_socket is not None:
-            sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+            sock = portability.nonblocking_unix_socket()
             self._http.sock = sock  # From here on, `close` closes the socket.
             await loop.sock_connect(sock, str(endpoint.unix_socket))
         else:

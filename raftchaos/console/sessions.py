@@ -6,6 +6,7 @@ sends with every request.
 
 from __future__ import annotations
 
+import contextlib
 import hmac
 import os
 import secrets
@@ -14,6 +15,10 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
+
+import psutil
+
+from raftchaos import portability
 
 LINK_LIFETIME_SECONDS: Final = 300.0
 _TCP_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}
@@ -69,12 +74,23 @@ def is_same_user(client: tuple[str, int], server: tuple[str, int]) -> bool:
 
     Another user can still pass this check by connecting through a proxy that this process's user runs.
     """
+    if not portability.IS_LINUX:
+        return _is_client_of_same_user(client, server)
     for table, prefix in _TCP_TABLES.items():
         row_key = f" {prefix}{_format_proc_address(*client)} {prefix}{_format_proc_address(*server)} {_ESTABLISHED} "
         _, _, rest_of_row = (table.read_text() if table.exists() else "").partition(row_key)
         if rest_of_row:
             uid = int(rest_of_row.split(maxsplit=_UID_COLUMN + 1)[_UID_COLUMN])
             return uid in (0, os.geteuid())
+    return False
+
+
+def _is_client_of_same_user(client: tuple[str, int], server: tuple[str, int]) -> bool:
+    """Look up the process of the client, on a system that does not list the owners of sockets."""
+    for connection in portability.tcp_connections():
+        if (connection.local, connection.remote) == (client, server):
+            with contextlib.suppress(psutil.Error):
+                return psutil.Process(connection.pid).uids().effective in (0, os.geteuid())
     return False
 
 

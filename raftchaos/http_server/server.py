@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import os
 import resource
-import socket
 import ssl
 from functools import partial
 from pathlib import Path
@@ -15,7 +14,7 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Middleware
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.http_server.fair_queue import eviction_order
 from raftchaos.identity.tls_listener import TlsListener
 
@@ -75,7 +74,7 @@ class HttpServer:
     async def listen_unix(self, path: Path) -> None:
         """Listen on a Unix socket that only this user can open. Raises OSError."""
         listener = await self._create_listener(None)
-        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+        sock = portability.nonblocking_unix_socket()
         previous_umask = os.umask(0o177)
         try:
             sock.bind(os.fspath(path))

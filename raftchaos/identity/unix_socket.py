@@ -18,19 +18,19 @@ import os
 import re
 import socket
 import stat
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
 from raftchaos.address import DEFAULT_API, format_address, parse_address
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import short_socket_path
+from raftchaos.portability import IS_LINUX, private_socket_credentials, short_socket_path
 
 _LOOPBACK_ALIASES: Final = {"localhost": "127.0.0.1", "0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}
 _MAX_STEM_LENGTH: Final = 45  # The kernel limits the whole path of a socket to 107 bytes.
 _SERVICE_DIRECTORY: Final = Path("/run/raftchaos")
-_NETWORK_NAMESPACE: Final = Path("/proc/self/ns/net")
+_NETWORK_NAMESPACE: Final = Path("/proc/self/ns/net" if IS_LINUX else "/")
+"""A file that identifies the network namespace. Other systems have only one network, so any fixed file will do."""
 
 
 def _candidate_directories() -> list[Path]:
@@ -209,7 +209,7 @@ def find_socket(address: str) -> Path | None:
 def find_peer_pid(address: str) -> int:
     """Return the pid of this user's running peer with this API address.
 
-    Return 0 if there is no such peer, or if its process is not visible in this PID namespace.
+    Return 0 if there is no such peer, if its process is not visible in this PID namespace, or if this is not Linux.
     """
     socket_path = find_socket(address)
     if socket_path is None:
@@ -217,7 +217,7 @@ def find_peer_pid(address: str) -> int:
     with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError), short_socket_path(socket_path) as name:
         probe.setblocking(False)
         probe.connect(name)
-        return int.from_bytes(probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 4), sys.byteorder)
+        return private_socket_credentials(probe).pid
     return 0
 
 

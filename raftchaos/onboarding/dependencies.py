@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from raftchaos import portability
 from raftchaos.address import format_address, is_loopback, is_wildcard
 from raftchaos.well_known_services import SERVICES_BY_PORT, service_for_server
 
@@ -79,10 +80,10 @@ def list_tcp_sockets() -> list[Socket]:
     """Return the TCP sockets in this process's network namespace, as far as the kernel reveals them."""
     unique_sockets: dict[Socket, None] = {}
     with contextlib.suppress(OSError, psutil.Error):
-        for connection in psutil.net_connections("tcp"):
-            if connection.laddr and (connection.raddr or connection.status == psutil.CONN_LISTEN):
-                remote = _normalize_address(connection.raddr) if connection.raddr else None
-                unique_sockets[Socket(_normalize_address(connection.laddr), remote, connection.pid)] = None
+        for connection in portability.tcp_connections():
+            if connection.local and (connection.remote or connection.status == psutil.CONN_LISTEN):
+                remote = _normalize_address(connection.remote) if connection.remote else None
+                unique_sockets[Socket(_normalize_address(connection.local), remote, connection.pid)] = None
     return list(unique_sockets)
 
 

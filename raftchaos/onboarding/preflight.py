@@ -15,6 +15,7 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
+from raftchaos import portability
 from raftchaos.address import parse_address
 from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.config import PeerSettings
@@ -22,6 +23,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.faults.runtime import capabilities
 from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS
 from raftchaos.onboarding.dependencies import find_socket_owners, list_tcp_sockets
 from raftchaos.subprocesses import sandbox
 
@@ -56,9 +58,24 @@ def check_machine(settings: PeerSettings, running: bool) -> Iterator[Check]:
     yield _check_python()
     if not running:
         yield _check_ports(settings)
+    if not portability.IS_LINUX:
+        yield from _checks_without_linux()
+        return
     yield _check_clock()
     yield _check_sandbox()
     yield from _check_capabilities()
+
+
+def _checks_without_linux() -> Iterator[Check]:
+    """Report the features that only Linux has."""
+    host_faults = tuple(name for name in FAULTS if name not in ALL_PROXY_FAULTS)
+    features_by_check = {
+        "host faults": host_faults,
+        "capture": ("finding the dependencies of a command without configured proxies",),
+        "sandbox": ("serving other users or machines",),
+    }
+    for name, features in features_by_check.items():
+        yield Check(name, "limited", "needs Linux", features, "use a Linux container or virtual machine")
 
 
 def _check_python() -> Check:

@@ -17,7 +17,7 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.data_directory import disk_space_problems
@@ -71,16 +71,16 @@ class DiskHealth:
         Only a real write reveals an exhausted quota, missing permissions, or a failing or slow disk.
         """
         try:
-            descriptor = self._open_temporary_file()
+            descriptor = portability.open_unnamed_file(self._data_dir)
             try:
-                os.posix_fallocate(descriptor, 0, _TEST_ALLOCATION_BYTES)
+                portability.allocate(descriptor, _TEST_ALLOCATION_BYTES)
             finally:
                 os.close(descriptor)
             if self._sync_fd < 0:
-                self._sync_fd = self._open_temporary_file()
+                self._sync_fd = portability.open_unnamed_file(self._data_dir)
             started_at = time.monotonic()
             os.pwrite(self._sync_fd, b"\0", 0)
-            os.fdatasync(self._sync_fd)
+            portability.fdatasync(self._sync_fd)
             self._sync_seconds.append(time.monotonic() - started_at)
         except OSError as error:
             # These errors mean that the file system does not support the test.
@@ -93,9 +93,6 @@ class DiskHealth:
                 "so the peer's Raft votes may arrive too late"
             ]
         return []
-
-    def _open_temporary_file(self) -> int:
-        return os.open(self._data_dir, os.O_WRONLY | os.O_TMPFILE, 0o600)
 
     def close(self) -> None:
         """Close the files."""

@@ -23,7 +23,7 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
-from raftchaos import limits, model, scenarios
+from raftchaos import limits, model, portability, scenarios
 from raftchaos.errors import RaftchaosError, TooLarge
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
@@ -53,8 +53,7 @@ def main() -> None:
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of a connected socket")
     control_socket = socket.socket(fileno=parser.parse_args().socket)
     # Do not keep a real-time priority inherited from the main process.
-    if os.sched_getscheduler(0) != os.SCHED_OTHER:
-        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    portability.drop_realtime_priority()
     zones = _preload()
     sandbox.drop_privileges()
     gc.freeze()
@@ -92,7 +91,8 @@ def _preload() -> list[ZoneInfo]:
 def _serve(connection: socket.socket) -> None:
     """Enter the sandbox, answer requests until the connection closes, and exit the process."""
     try:
-        resource.setrlimit(resource.RLIMIT_DATA, (limits.VALIDATION_MEMORY_BYTES, limits.VALIDATION_MEMORY_BYTES))
+        if portability.IS_LINUX:  # macOS refuses a limit below the address space that is already reserved.
+            resource.setrlimit(resource.RLIMIT_DATA, (limits.VALIDATION_MEMORY_BYTES, limits.VALIDATION_MEMORY_BYTES))
         sandbox.seal()
         with connection, connection.makefile("rb") as stream:
             while length_prefix := stream.read(LENGTH_PREFIX_BYTES):

@@ -6,6 +6,8 @@ handles untrusted input, so it runs in a sandbox (`raftchaos.subprocesses.sandbo
 Before entering the sandbox, the child process forks helpers for the operations that the sandbox forbids. The privileged
 helper has the rights of the OS user that runs raftchaos. The unprivileged helper has only the rights that every user
 has. The child process and its helpers exit when the main process dies or closes its socket to the child.
+
+The sandbox needs Linux. On other systems there are no helpers, and the child process does their work itself.
 """
 
 from __future__ import annotations
@@ -25,10 +27,10 @@ from typing import Final
 
 from yarl import URL
 
-from raftchaos import logs
+from raftchaos import logs, portability
 from raftchaos.json_paths import find_all
-from raftchaos.probes.access import SandboxedAccess
-from raftchaos.probes.base import ProbePolicy
+from raftchaos.probes.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
+from raftchaos.probes.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.broker import Broker, BrokeredEventLoop
 from raftchaos.probes.broker_helpers import run_privileged_helper, run_unprivileged_helper
 from raftchaos.probes.ipc import LoadAssignment, MainProcessChannel, ProbeAssignment
@@ -57,6 +59,11 @@ def main() -> None:
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_IGN)  # Only the main process decides when this process exits.
     policy = ProbePolicy(arguments.plugins, arguments.link_local, arguments.secrets, frozenset(arguments.closed))
+    if not portability.IS_LINUX:
+        logs.set_up_child(process_name)
+        portability.raise_open_file_limit()  # A load generator needs thousands of connections.
+        asyncio.run(_serve_unsandboxed(socket.socket(fileno=arguments.socket), policy, arguments.load))
+        return
     main_socket, access = _enter_sandbox(socket.socket(fileno=arguments.socket), policy, process_name)
     with asyncio.Runner(loop_factory=BrokeredEventLoop) as runner:
         runner.run(_serve(main_socket, access, arguments.load))
@@ -114,7 +121,20 @@ def _preload_lazy_resources() -> None:
 
 
 async def _serve(main_socket: socket.socket, access: SandboxedAccess, sends_loads: bool) -> None:
+    await _run(await MainProcessChannel.from_socket(main_socket), access, sends_loads)
+
+
+async def _serve_unsandboxed(main_socket: socket.socket, policy: ProbePolicy, sends_loads: bool) -> None:
+    operations = AssignedOperations(policy)
     channel = await MainProcessChannel.from_socket(main_socket)
+    channel.observer = operations.assign
+    try:
+        await _run(channel, UnsandboxedAccess(policy, operations), sends_loads)
+    finally:
+        await operations.close()
+
+
+async def _run(channel: MainProcessChannel, access: ProbeAccess, sends_loads: bool) -> None:
     if sends_loads:
         await send_loads(channel, access)
     else:

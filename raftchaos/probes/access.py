@@ -1,14 +1,16 @@
-"""The two implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
+"""The implementations of `ProbeAccess`, through which probers obtain sockets, files and privileged data.
 
 A *prober* runs one *probe*, a repeated check of a service. A *load* is a stream of requests at a constant rate. A
 *privileged operation*, such as reading a secret, needs the rights of the OS user that runs raftchaos.
 
 `DirectAccess` performs each operation in the current process, with that process's rights. `SandboxedAccess` is for a
-sandboxed process, and delegates each operation to a helper process outside the sandbox.
+sandboxed process, and delegates each operation to a helper process outside the sandbox. `UnsandboxedAccess` takes its
+place on a system that has no sandbox.
 """
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 from raftchaos.model.load_parameters import LoadParameters
@@ -16,6 +18,7 @@ from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.broker import Broker, BrokeredWorker
+from raftchaos.probes.ipc import AnyAssignment, ProbeAssignment
 from raftchaos.probes.privileged_ops import PrivilegedOperation
 from raftchaos.probes.unprivileged_ops import ConnectingSocket, start_connect
 from raftchaos.threads import DedicatedThread
@@ -41,6 +44,60 @@ class DirectAccess:
         if self._privileged_operation is None:
             raise ProbeUnavailableError(HelperFailed("this peer has no secrets for this request"))
         return await self._privileged_operation.run(key, *arguments)
+
+
+def _owners_by_key(assignment: AnyAssignment) -> dict[str, ResolvedProbe | LoadParameters]:
+    """Return the probes or loads of an assignment. A paused load is included if its writes are still to be verified."""
+    if isinstance(assignment, ProbeAssignment):
+        return dict(assignment.probes)
+    audited_loads = {key: audit.load_parameters for key, audit in assignment.audits.items()}
+    # An audit's parameters take precedence, because those of its load change with the number of sending nodes.
+    return {**{key: load.parameters for key, load in assignment.loads.items()}, **audited_loads}
+
+
+class AssignedOperations:
+    """The privileged operations of the probes or loads that the main process has assigned, and of no others."""
+
+    def __init__(self, policy: ProbePolicy) -> None:
+        self._policy = policy
+        self._owners: dict[str, ResolvedProbe | LoadParameters] = {}
+        self._operations: dict[str, PrivilegedOperation] = {}
+        self._closing_tasks: set[asyncio.Task[None]] = set()
+
+    def assign(self, assignment: AnyAssignment) -> None:
+        """Replace the probes or loads. An unchanged one keeps its operation, which may still be running."""
+        new_owners = _owners_by_key(assignment)
+        stale_keys = [key for key in self._operations if new_owners.get(key) != self._owners[key]]
+        for key in stale_keys:
+            closing_task = asyncio.create_task(self._operations.pop(key).close())
+            self._closing_tasks.add(closing_task)
+            closing_task.add_done_callback(self._closing_tasks.discard)
+        self._owners = new_owners
+
+    async def run(self, key: str, *arguments: str) -> Any:
+        """Perform the operation of the probe or load with this key. Raises ProbeUnavailableError if there is none."""
+        if key not in self._owners:
+            raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
+        if key not in self._operations:
+            self._operations[key] = PrivilegedOperation(self._owners[key], self._policy)
+        return await self._operations[key].run(key, *arguments)
+
+    async def close(self) -> None:
+        """End all operations, and refuse further ones."""
+        self._owners = {}
+        await asyncio.gather(*self._closing_tasks, *(operation.close() for operation in self._operations.values()))
+
+
+class UnsandboxedAccess(DirectAccess):
+    """A `ProbeAccess` that performs all operations in this process, for all assigned probes or loads."""
+
+    def __init__(self, policy: ProbePolicy, operations: AssignedOperations) -> None:
+        super().__init__(policy)
+        self._operations = operations
+
+    async def run_privileged(self, key: str, *arguments: str) -> Any:
+        """Perform the privileged operation of the probe or load with this key."""
+        return await self._operations.run(key, *arguments)
 
 
 class SandboxedAccess:

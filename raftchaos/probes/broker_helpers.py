@@ -18,13 +18,10 @@ from functools import partial
 from typing import Any, Final
 
 from raftchaos import limits, logs
-from raftchaos.model.load_parameters import LoadParameters
-from raftchaos.model.state.probe_failures import HelperFailed
-from raftchaos.model.state.resolved import ResolvedProbe
-from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.access import AssignedOperations
+from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.broker import serve_requests
-from raftchaos.probes.ipc import LoadAssignment, ProbeAssignment
-from raftchaos.probes.privileged_ops import PrivilegedOperation
+from raftchaos.probes.ipc import AnyAssignment
 from raftchaos.probes.unprivileged_ops import read_ca_certificates, read_public_file, resolve_host, start_connect
 from raftchaos.records.frames import frame_receiver
 from raftchaos.threads import DedicatedThread
@@ -32,8 +29,6 @@ from raftchaos.threads import DedicatedThread
 _READ_BYTES: Final = 65_536
 # Before exiting, the helper waits this long for the probe process's last log lines.
 _LOG_DRAIN_SECONDS: Final = 1.0
-
-_Assignment = ProbeAssignment | LoadAssignment
 
 
 def run_unprivileged_helper(log_fd: int, channel: socket.socket, *, policy: ProbePolicy) -> None:
@@ -57,7 +52,7 @@ def run_privileged_helper(
     channel: socket.socket,
     *,
     policy: ProbePolicy,
-    assignment_type: type[_Assignment],
+    assignment_type: type[AnyAssignment],
 ) -> None:
     """Serve requests for privileged operations, but only for the probes or loads that the main process has assigned.
 
@@ -73,54 +68,23 @@ def run_privileged_helper(
     asyncio.run(_serve_privileged(main_socket, sandbox_socket, channel, policy, assignment_type))
 
 
-def _owners_by_key(assignment: _Assignment) -> dict[str, ResolvedProbe | LoadParameters]:
-    """Return the probes or loads of an assignment. A paused load is included if its writes are still to be verified."""
-    if isinstance(assignment, ProbeAssignment):
-        return dict(assignment.probes)
-    audited_loads = {key: audit.load_parameters for key, audit in assignment.audits.items()}
-    # An audit's parameters take precedence, because those of its load change with the number of sending nodes.
-    return {**{key: load.parameters for key, load in assignment.loads.items()}, **audited_loads}
-
-
 async def _serve_privileged(
     main_socket: socket.socket,
     sandbox_socket: socket.socket,
     channel: socket.socket,
     policy: ProbePolicy,
-    assignment_type: type[_Assignment],
+    assignment_type: type[AnyAssignment],
 ) -> None:
-    owners: dict[str, ResolvedProbe | LoadParameters] = {}
-    operations: dict[str, PrivilegedOperation] = {}
-    closing_tasks: set[asyncio.Task[None]] = set()
-
-    def on_assignment(message: _Assignment) -> None:
-        """Replace the probes or loads. An unchanged one keeps its operation, which may still be running."""
-        new_owners = _owners_by_key(message)
-        stale_keys = [key for key in operations if new_owners.get(key) != owners[key]]
-        for key in stale_keys:
-            closing_task = asyncio.create_task(operations.pop(key).close())
-            closing_tasks.add(closing_task)
-            closing_task.add_done_callback(closing_tasks.discard)
-        owners.clear()
-        owners.update(new_owners)
-
-    async def run_privileged(key: str, *arguments: str) -> Any:
-        if key not in owners:
-            raise ProbeUnavailableError(HelperFailed("the probe is no longer running"))
-        if key not in operations:
-            operations[key] = PrivilegedOperation(owners[key], policy)
-        return await operations[key].run(key, *arguments)
-
-    on_data_from_main = frame_receiver(assignment_type, on_assignment, limits.MAX_PROBES_MESSAGE_BYTES)
+    operations = AssignedOperations(policy)
+    on_data_from_main = frame_receiver(assignment_type, operations.assign, limits.MAX_PROBES_MESSAGE_BYTES)
     coroutines = [
         _relay(main_socket, sandbox_socket, on_data_from_main),
         _relay(sandbox_socket, main_socket, lambda _: None),
-        serve_requests(channel, {"run_privileged": run_privileged}),
+        serve_requests(channel, {"run_privileged": operations.run}),
     ]
     tasks = [asyncio.create_task(coroutine) for coroutine in coroutines]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    owners.clear()
-    await asyncio.gather(*closing_tasks, *(operation.close() for operation in operations.values()))
+    await operations.close()
 
 
 async def _relay(source: socket.socket, target: socket.socket, on_data: Callable[[bytes], None]) -> None:

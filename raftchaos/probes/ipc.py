@@ -15,7 +15,7 @@ import logging
 import socket
 import time
 from collections.abc import Callable, Mapping
-from typing import Final, Literal, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 from raftchaos import limits
 from raftchaos.core.stats.call_log import RequestPeriod
@@ -44,6 +44,8 @@ class MainProcessChannel:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
+        self.observer: Callable[[Any], None] = lambda message: None
+        """A function that sees each incoming message before it is handled."""
 
     @classmethod
     async def from_socket(cls, main_socket: socket.socket) -> MainProcessChannel:
@@ -63,7 +65,12 @@ class MainProcessChannel:
             make_report: Called at the end of each second to create a report for the main process. The report is sent
                 even if it is empty, because it also serves as a heartbeat.
         """
-        on_data = frame_receiver(message_type, on_message, limits.MAX_PROBES_MESSAGE_BYTES)
+
+        def handle(message: T) -> None:
+            self.observer(message)
+            on_message(message)
+
+        on_data = frame_receiver(message_type, handle, limits.MAX_PROBES_MESSAGE_BYTES)
         heartbeat = asyncio.create_task(self._send_every_second(make_report))
         try:
             while data := await self._reader.read(_READ_BYTES):
@@ -133,6 +140,9 @@ class LoadAssignment(Record, frozen=True):
     """The write audits, by load key. A paused load is absent from `loads`, but its audit is still listed here."""
     baselines: Mapping[str, ResponseBaseline] = {}
     """The response baselines, by load key. A load that has none reports the shapes of its responses instead."""
+
+
+AnyAssignment = ProbeAssignment | LoadAssignment
 
 
 class LoadResult(Record, frozen=True):

@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos import portability
 from raftchaos.address import is_link_local
 from raftchaos.files import read_regular_file
 from raftchaos.own_addresses import on_all_addresses, reaches_listener, true_destination
@@ -175,6 +176,8 @@ def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, s
         A descriptor of the file's parent directory, the file's name in that directory, and the file's `stat` result.
         The descriptor stays open until `stack` exits.
     """
+    if not portability.IS_LINUX:
+        return _resolve_public_path_by_name(path, stack)
 
     def open_component(name: str, directory_fd: int | None) -> int:
         fd = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory_fd)
@@ -210,6 +213,20 @@ def _resolve_public_path(path: str, stack: contextlib.ExitStack) -> tuple[int, s
             parent_fd = current_fd = open_component("/", None)
             name = "."
     return parent_fd, name, os.fstat(current_fd)
+
+
+def _resolve_public_path_by_name(path: str, stack: contextlib.ExitStack) -> tuple[int, str, os.stat_result]:
+    """Do the same as `_resolve_public_path` without O_PATH.
+
+    A directory could be replaced after it was checked. That is acceptable because a peer without Linux serves only its
+    own user, who can read the same files anyway.
+    """
+    real_path = Path(os.path.realpath(Path("/", path), strict=True))
+    if not all(directory.stat().st_mode & stat.S_IXOTH for directory in real_path.parents):
+        raise PermissionError
+    parent_fd = os.open(real_path.parent, os.O_RDONLY | os.O_DIRECTORY)
+    stack.callback(os.close, parent_fd)
+    return parent_fd, real_path.name or ".", real_path.stat()
 
 
 def _is_on_procfs(directory_fd: int) -> bool:

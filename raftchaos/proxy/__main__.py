@@ -14,13 +14,11 @@ import asyncio
 import contextlib
 import gc
 import json
-import os
-import resource
 import signal
 import sys
 from pathlib import Path
 
-from raftchaos import limits, logs
+from raftchaos import limits, logs, portability
 from raftchaos.clock import SystemClock
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.control.reaper_watchdog import keep_reaper_running
@@ -86,12 +84,9 @@ async def serve(arguments: argparse.Namespace, log_buffer: logs.RingBufferHandle
 
 def prepare_process() -> None:
     """Raise the limit on open files to its maximum, and drop real-time priority inherited from the main process."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if soft < hard:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    if os.sched_getscheduler(0) != os.SCHED_OTHER:
-        with contextlib.suppress(PermissionError):
-            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    portability.raise_open_file_limit()
+    with contextlib.suppress(PermissionError):
+        portability.drop_realtime_priority()
 
 
 if __name__ == "__main__":

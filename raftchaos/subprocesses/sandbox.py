@@ -9,8 +9,8 @@ already has. Helper processes open whatever it needs later (privilege separation
 helpers with `fork_helper` before it calls `seal`. Each helper keeps the privileges that its parent had at the time of
 the fork.
 
-`python -m raftchaos.subprocesses.sandbox` prints which protections work on this machine. This module uses only the
-standard library.
+`python -m raftchaos.subprocesses.sandbox` prints which protections work on this machine. This module loads no
+third-party package. The sandbox needs Linux: elsewhere, `drop_privileges` and `seal` change nothing and say so.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
+from raftchaos import portability
 from raftchaos.subprocesses import seccomp, spawn
 
 SANDBOX_UID: Final = 61_000
@@ -46,6 +47,7 @@ _REQUIRED_CAPABILITIES: Final = {"CAP_KILL": 5, "CAP_SETGID": 6, "CAP_SETUID": 7
 # Descriptors up to this one are the standard streams.
 _STDERR_FD: Final = 2
 _SELF_TEST_TIMEOUT_SECONDS: Final = 20.0
+_NEEDS_LINUX: Final = "the sandbox needs Linux"
 
 # ---- constants from linux/prctl.h, linux/capability.h and linux/landlock.h
 _PR_SET_PDEATHSIG = 1
@@ -67,6 +69,8 @@ def drop_privileges() -> Protections:
 
     Import all modules first, because the sandbox user may be unable to read them.
     """
+    if not portability.IS_LINUX:
+        return {"any protection": _NEEDS_LINUX}
     return _apply_protections(
         {
             "separate user": _switch_to_sandbox_user,
@@ -82,6 +86,8 @@ def seal() -> Protections:
 
     The process must have a single thread. After this call, the kernel kills the process when its parent exits.
     """
+    if not portability.IS_LINUX:
+        return {"any protection": _NEEDS_LINUX}
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NPROC, (0, 0))
@@ -114,7 +120,7 @@ def fork_helper(serve: Callable[[socket.socket], None], keep: Collection[int] = 
 
 def close_fds_except(keep: Collection[int]) -> None:
     """Close all file descriptors except the standard streams and those in `keep`."""
-    for fd in map(int, os.listdir("/proc/self/fd")):
+    for fd in portability.open_descriptors():
         if fd > _STDERR_FD and fd not in keep:
             with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
                 os.close(fd)

@@ -10,7 +10,7 @@ in its `PATH`. That user must not be able to choose which code the peer runs. Th
 - All processes run in `/` by default, and inherit only the file descriptors that are passed explicitly.
 
 A lint rule forbids `subprocess` and similar APIs in all other modules. The peer's watchdog process imports this module
-and must stay small, so this module uses only the standard library.
+and must stay small, so this module uses only the standard library and `raftchaos.portability`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+
+from raftchaos import portability
 
 if TYPE_CHECKING:
     import asyncio.subprocess
@@ -237,7 +239,7 @@ def reset_inherited_state() -> None:
     """Undo harmful state inherited from the parent: closed standard streams, leaked descriptors and signal settings."""
     fill_standard_streams()
     # Mark the other descriptors as non-inheritable, because uvloop passes all inheritable ones to child processes.
-    for fd in map(int, os.listdir("/proc/self/fd")):
+    for fd in portability.open_descriptors():
         with contextlib.suppress(OSError):  # The descriptor of the directory listing is already closed.
             os.set_inheritable(fd, fd <= _STDERR_FD)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # If SIGCHLD is ignored, the exit status of children is lost.

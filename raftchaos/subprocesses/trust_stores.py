@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftchaos import portability
 from raftchaos.errors import HostEnvironmentError, UsageError
 
 _SYSTEM_CA_BUNDLES: Final = (
@@ -247,6 +248,11 @@ def mount_copies(copies: Mapping[Path, bytes]) -> None:
 
     The process must have only one thread. Raises HostEnvironmentError.
     """
+    if not portability.IS_LINUX:
+        raise HostEnvironmentError(
+            "the command was not started, as it would reach the real hosts: redirecting them needs Linux",
+            hint="start the command yourself, and point it at the addresses in `raftchaos proxy list`",
+        )
     libc = ctypes.CDLL(None, use_errno=True)
     uid = os.getuid()
     gid = os.getgid()

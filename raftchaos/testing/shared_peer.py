@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import short_socket_path
+from raftchaos.portability import short_socket_path
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
 

@@ -27,7 +27,7 @@ MOSTLY_IDLE = (
     *("/test_how_tos.py", "/cluster/test_verdicts.py", "/test_compose.py", "/test_background_peer.py"),
     *("/test_health_limit.py", "/test_steady_state.py", "/test_readme.py", "/test_waiting.py"),
     *("/test_analytics.py", "/probes/test_assertions.py", "/probes/test_conditional_steps.py"),
-    *("/test_provider_scenarios.py", "/test_saved_experiments.py"),
+    *("/test_provider_scenarios.py", "/test_saved_experiments.py", "/test_without_linux.py"),
 )
 """Files whose tests mostly wait for the faults of a few idle peers.
 

@@ -14,6 +14,7 @@ import os
 import signal
 from pathlib import Path
 
+from raftchaos import portability
 from raftchaos.analytics.analyst.niceness import lower_own_priority
 
 
@@ -35,9 +36,8 @@ def main() -> int:
 def prepare() -> None:
     """Lower this process's priority, and ignore termination signals so that only the main process stops it."""
     # The main process may have a real-time priority.
-    if os.sched_getscheduler(0) != os.SCHED_OTHER:
-        with contextlib.suppress(PermissionError):
-            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    with contextlib.suppress(PermissionError):
+        portability.drop_realtime_priority()
     lower_own_priority()
     for signal_number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(signal_number, signal.SIG_IGN)

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos import files
+from raftchaos import files, portability
 from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_VOTE
 from raftchaos.records.record import Record, pack, unpack
@@ -149,7 +149,7 @@ class HardStateFile:
         offset = SLOT_DISTANCE * (state.write_count % 2)
         if os.pwrite(self._descriptor, state.encode(), offset) != SLOT_SIZE:
             raise OSError(errno.EIO, "the vote was only partly written", str(self.path))
-        os.fdatasync(self._descriptor)
+        portability.fdatasync(self._descriptor)
         self.state = state
 
     def close(self) -> None:

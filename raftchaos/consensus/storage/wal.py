@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos import files
+from raftchaos import files, portability
 from raftchaos.consensus.entries import LogEntry
 from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.journal import MemoryJournal
@@ -241,7 +241,7 @@ class DurableJournal(MemoryJournal):
             logger.warning("%s: truncated an incomplete last record of %d bytes", self.path, torn_bytes)
             os.ftruncate(self._descriptor, valid_bytes)
         # If the previous process was killed, its last writes may still be only in the page cache, so sync them.
-        os.fdatasync(self._descriptor)
+        portability.fdatasync(self._descriptor)
         files.sync_directory(self.path.parent)
         # The marker file holds the number of the last synced batch. A log that ends earlier has been rolled back.
         self._hard_state.detect_restore(log_is_older=self._sequence < self._marker.highest_sequence)
@@ -352,7 +352,7 @@ class DurableJournal(MemoryJournal):
             self._switch_files(write.checkpoint)
         else:
             files.write_all(self._descriptor, write.batch_record)
-            os.fdatasync(self._descriptor)
+            portability.fdatasync(self._descriptor)
         self._marker.move_to(write.sequence)
         write.complete = True
 

@@ -28,7 +28,7 @@ from typing import Any, Final
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.journal.records import Effects, UndoRecord, UndoStep
 from raftchaos.faults.runtime import counters
-from raftchaos.files import short_socket_path
+from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import send_request
 
 STEP_TIMEOUT_SECONDS: Final = 0.7

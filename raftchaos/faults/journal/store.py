@@ -29,6 +29,7 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import Final
 
+from raftchaos import portability
 from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.records import (
@@ -330,7 +331,7 @@ class UndoJournal:
                 if os.pwrite(fd, entry, end) != len(entry):
                     raise OSError("only part of the record was written")
                 if sync:
-                    os.fdatasync(fd)
+                    portability.fdatasync(fd)
             finally:
                 os.close(fd)
         except OSError as error:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from raftchaos import portability
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, encode_for_proxy
 from raftchaos.errors import NotFound, RaftchaosError, Refused
@@ -126,7 +127,8 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             await self._pod_redirector.acquire_proxy(target)
             self._injections_with_pod_proxy.add((key, target))
         # A scan judges only the calls that it has seen, so it need not spend time on looking for other clients.
-        elif self.type != SCAN and (route := self._host.proxy_route(proxy_name)):
+        # Only Linux tells when a connection was last used.
+        elif self.type != SCAN and portability.IS_LINUX and (route := self._host.proxy_route(proxy_name)):
             # Identify the clients first, because the fault may close their connections.
             detector = BypassDetector(*route, self._host.own_pids)
             await detector.start()

@@ -27,7 +27,7 @@ from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import limits, logs
+from raftchaos import limits, logs, portability
 from raftchaos.clock import Backoff
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.journal.records import UndoRecord
@@ -359,7 +359,7 @@ class Reaper:
 
 def boot_clock() -> float:
     """Return the seconds of CLOCK_BOOTTIME, the clock in which leases are measured."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(portability.BOOT_CLOCK)
 
 
 def take_reaper_lock(data_dir: Path) -> int | None:

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from raftchaos import portability
+
 # Positions among the fields of /proc/PID/stat that follow the process's name.
 _FLAGS_INDEX: Final = 6
 _CPU_TIME_INDEXES: Final = slice(11, 15)
@@ -45,6 +47,9 @@ class ProcessStat:
 
 def read_stat(pid: int) -> ProcessStat | None:
     """Parse /proc/PID/stat as proc_pid_stat(5) describes it, or return None if there is no such process."""
+    if not portability.IS_LINUX:
+        process = portability.inspect_process(pid)
+        return None if process is None else ProcessStat(pid, flags=0, has_pending_sigkill=False, **process._asdict())
     try:
         text = Path(f"/proc/{pid}/stat").read_text(errors="replace")
     except (FileNotFoundError, ProcessLookupError):
@@ -83,8 +88,9 @@ class WatchedProcess:
         self._pidfd = -1
         self._is_group_leader = False
         self._session = -1
-        with contextlib.suppress(OSError):
-            self._pidfd = os.pidfd_open(pid)
+        if portability.IS_LINUX:
+            with contextlib.suppress(OSError):
+                self._pidfd = os.pidfd_open(pid)
         stat = read_stat(pid)
         if stat is None or stat.start_ticks != start:
             self.close()
@@ -161,9 +167,8 @@ def _is_descendant(stat: ProcessStat, ancestor: int, stat_by_pid: dict[int, Proc
 
 
 def _live_processes() -> Iterator[ProcessStat]:
-    for name in os.listdir("/proc"):
-        if name.isdigit():
-            with contextlib.suppress(OSError, ValueError, IndexError):
-                stat = read_stat(int(name))
-                if stat is not None and stat.state not in _EXITED_STATES:
-                    yield stat
+    for pid in portability.process_ids():
+        with contextlib.suppress(OSError, ValueError, IndexError):
+            stat = read_stat(pid)
+            if stat is not None and stat.state not in _EXITED_STATES:
+                yield stat

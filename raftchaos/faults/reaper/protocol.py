@@ -23,7 +23,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.files import short_socket_path
+from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import FrameDecoder, decode, encode
 
 SOCKET_NAME: Final = "reaper.sock"

@@ -21,7 +21,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import read_pid_file
 from raftchaos.faults.reaper.pid_watch import WatchedProcess, process_start_time
 from raftchaos.faults.reaper.protocol import SOCKET_NAME
-from raftchaos.files import is_locked, short_socket_path
+from raftchaos.files import is_locked
+from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import FrameDecoder, decode, encode
 from raftchaos.subprocesses import spawn
 

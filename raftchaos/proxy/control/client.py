@@ -28,8 +28,8 @@ from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
-from raftchaos.files import short_socket_path
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.portability import receive_with_fds, short_socket_path
 from raftchaos.proxy.control.messages import (
     ControlRequest,
     ControlResponse,
@@ -38,7 +38,7 @@ from raftchaos.proxy.control.messages import (
     Telemetry,
     TrialExchange,
 )
-from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES, received_fds
+from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
 from raftchaos.proxy.stats.effects import Effects
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import FrameDecoder, FrameError, decode, encode
@@ -117,11 +117,11 @@ class ControlChannel:
         """Read more data into the frame buffer. Return False at the end of the stream."""
         while True:
             try:
-                data, ancillary, _, _ = self._sock.recvmsg(_READ_BYTES, ANCILLARY_BUFFER_BYTES, socket.MSG_CMSG_CLOEXEC)
+                data, fds = receive_with_fds(self._sock, _READ_BYTES, ANCILLARY_BUFFER_BYTES)
             except BlockingIOError:
                 await self._wait_until_ready(self._loop.add_reader, self._loop.remove_reader)
                 continue
-            self._fds += received_fds(ancillary)
+            self._fds += fds
             if len(self._fds) > limits.MAX_CONTROL_FDS:
                 raise FrameError("too many file descriptors")
             self._frames.feed(data)

@@ -9,25 +9,16 @@ from __future__ import annotations
 import array
 import socket
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from raftchaos import limits
 from raftchaos.errors import ProxyUnavailable, Refused
-from raftchaos.files import short_socket_path
+from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import FrameError, send_request
 
 ANCILLARY_BUFFER_BYTES = socket.CMSG_SPACE(limits.MAX_CONTROL_FDS * array.array("i").itemsize)
-
-
-def received_fds(ancillary: Iterable[tuple[int, int, bytes]]) -> list[int]:
-    """Return the file descriptors in the ancillary data of a message."""
-    fds = array.array("i")
-    for level, message_type, data in ancillary:
-        if level == socket.SOL_SOCKET and message_type == socket.SCM_RIGHTS:
-            fds.frombytes(data[: len(data) - len(data) % fds.itemsize])
-    return list(fds)
 
 
 def call_all(

@@ -15,7 +15,6 @@ import logging
 import os
 import socket
 import stat
-import struct
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, get_type_hints
@@ -27,7 +26,7 @@ from raftchaos._version import VERSION
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
-from raftchaos.files import short_socket_path
+from raftchaos.portability import private_socket_credentials, short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all
 from raftchaos.proxy.control.messages import (
     ControlRequest,
@@ -46,7 +45,6 @@ _MAX_CLIENTS: Final = 16
 log = logging.getLogger("raftchaos.proxy")
 HandlerResult = tuple[Any, list[int]]
 """The result of an operation, and the file descriptors to send with it."""
-_UCRED = struct.Struct("3i")  # The C `struct ucred`: a process ID, a user ID and a group ID.
 
 
 class ControlServer:
@@ -295,8 +293,7 @@ def _is_connected(sock: socket.socket) -> bool:
 
 def is_authorized(sock: socket.socket) -> bool:
     """Return whether the process at the other end belongs to this process's user or to root."""
-    _, uid, _ = _UCRED.unpack(sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))
-    return uid in (0, os.getuid())
+    return private_socket_credentials(sock).uid in (0, os.getuid())
 
 
 def open_control_socket(path: Path) -> socket.socket:

@@ -16,7 +16,6 @@ import asyncio
 import contextlib
 import logging
 import os
-import signal
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from pathlib import Path
@@ -24,7 +23,7 @@ from typing import Any, Final, Self, TypeVar, cast
 
 from msgspec import structs
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos._version import VERSION
 from raftchaos.clock import Backoff, Clock
 from raftchaos.core.explore.messages import Assignment, TrialReport
@@ -48,7 +47,7 @@ log = logging.getLogger("raftchaos.proxy")
 
 
 class ProxyProcessHandle:
-    """A handle on a process. It uses a pidfd, so that a signal can never reach a later process with the same ID."""
+    """A handle on a process. Its signals do not reach a later process with the same ID."""
 
     def __init__(self, pid: int, popen: spawn.Process | None) -> None:
         """Open a handle on the process `pid`. Raises ProcessLookupError if the process does not exist.
@@ -57,10 +56,8 @@ class ProxyProcessHandle:
         """
         self.pid = pid
         self._popen = popen
-        self._pidfd = os.pidfd_open(pid)
         self._exited = asyncio.Event()
-        self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(self._pidfd, self._on_exit)
+        self._watch = portability.watch_exit(asyncio.get_running_loop(), pid, self._on_exit)
 
     @classmethod
     def start(cls, socket_path: Path, log_path: Path | None, arguments: Sequence[str] = ()) -> Self:
@@ -104,6 +101,9 @@ class ProxyProcessHandle:
 
     def _read_stat(self) -> tuple[str, int]:
         """Return the state letter of the process and its CPU time in clock ticks, as proc_pid_stat(5) defines them."""
+        if not portability.IS_LINUX:
+            process = portability.inspect_process(self.pid)
+            return ("X", 0) if process is None else (process.state, process.cpu_ticks)
         try:
             text = Path(f"/proc/{self.pid}/stat").read_text(errors="replace")
         except OSError:
@@ -120,8 +120,7 @@ class ProxyProcessHandle:
     def kill(self) -> None:
         """Send SIGKILL if the process is still running."""
         if self.is_alive:
-            with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            self._watch.kill()
 
     async def wait_or_kill(self, timeout: float) -> None:
         """Wait for the process to exit, and release the handle.
@@ -139,14 +138,10 @@ class ProxyProcessHandle:
             self.release()
 
     def release(self) -> None:
-        """Close the pidfd, whether or not the process has exited. Idempotent."""
-        if self._pidfd >= 0:
-            self._loop.remove_reader(self._pidfd)
-            os.close(self._pidfd)
-            self._pidfd = -1
+        """Stop watching the process, whether or not it has exited. Idempotent."""
+        self._watch.close()
 
     def _on_exit(self) -> None:
-        self._loop.remove_reader(self._pidfd)
         if self._popen is not None:
             self._popen.wait()  # The process has exited, so this does not block.
         self._exited.set()

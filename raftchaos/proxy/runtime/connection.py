@@ -67,7 +67,8 @@ class ProxyConnectionOwner(Protocol):
     tls: UpstreamTls | None
     """The TLS settings for the connection to the service, or None for plain TCP."""
     timers: TimerHeap
-    splices: SplicePoller
+    splices: SplicePoller | None
+    """None if this system has no splice(2)."""
     exchange_batch: ExchangeBatch
 
     def now(self) -> float:
@@ -398,6 +399,8 @@ class ProxyConnection:
     # ---- Splicing, connecting and cleanup
 
     def _try_splice(self, direction: int, data: bytes) -> bool:
+        if self._owner.splices is None:
+            return False
         self._splicer = self._splicer or ConnectionSplicer(
             self._owner.splices, self._endpoints, self.engine, self._stats
         )

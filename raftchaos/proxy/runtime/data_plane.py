@@ -18,7 +18,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.clock import Clock
 from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
@@ -38,7 +38,7 @@ from raftchaos.proxy.runtime.listener import TcpResetCounter
 from raftchaos.proxy.runtime.proxy import ProxyServer
 from raftchaos.proxy.runtime.scans import ScanTarget, execute_scan_command
 from raftchaos.proxy.runtime.splice import SplicePoller
-from raftchaos.proxy.runtime.timers import TimerHeap
+from raftchaos.proxy.runtime.timers import create_timer_heap
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from raftchaos.proxy.stats.calls import take_call_log
 from raftchaos.proxy.stats.effects import Effects
@@ -54,8 +54,8 @@ class DataPlane:
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
         self.budget = BufferBudget()
-        self.timers = TimerHeap(clock.boot)
-        self.splices = SplicePoller()
+        self.timers = create_timer_heap(clock.boot)
+        self.splices = SplicePoller() if portability.IS_LINUX else None
         self.exchange_batch = ExchangeBatch()
         self.reset_counter = TcpResetCounter()
         self.passthrough = PassthroughRelay()
@@ -244,7 +244,8 @@ class DataPlane:
             await self.remove_proxy(name)
         self.passthrough.close()
         self.timers.close()
-        self.splices.close()
+        if self.splices is not None:
+            self.splices.close()
 
     def _proxies_of(self, target: str) -> list[ProxyServer]:
         """Return the proxy with this name if it exists, or the members of the group with this name."""

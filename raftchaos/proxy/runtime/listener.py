@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.identity.tls_listener import guard_protocol_factory
 from raftchaos.identity.tls_termination import TlsTermination
 from raftchaos.proxy.runtime.endpoints import LINGER_RESET
@@ -283,6 +283,8 @@ class TcpResetCounter:
 
 
 def _read_resets_sent() -> int:
+    if not portability.IS_LINUX:
+        return 0  # Ports are never closed there, so nothing has to be estimated.
     names, values = (line.split() for line in _SNMP_PATH.read_text().splitlines() if line.startswith("Tcp:"))
     return int(values[names.index("OutRsts")])
 

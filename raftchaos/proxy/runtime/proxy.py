@@ -29,7 +29,7 @@ from typing import Final, Protocol, cast
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.address import HTTPS_PREFIX, format_address, is_wildcard_domain, matches_host, parse_service
 from raftchaos.clock import Clock
 from raftchaos.core.ports.proxy_spec import ProxySpec
@@ -85,7 +85,7 @@ class SharedResources(Protocol):
     clock: Clock
     budget: BufferBudget
     timers: TimerHeap
-    splices: SplicePoller
+    splices: SplicePoller | None
     exchange_batch: ExchangeBatch
     reset_counter: TcpResetCounter
     passthrough: PassthroughRelay
@@ -265,10 +265,10 @@ class ProxyServer:
 
         Under `connection_refused` faults, the port closes once all of them allow it. A fault allows it after it has
         reset its first client, or at once if `close_immediately` is set. A Unix socket cannot listen again once it is
-        closed, so all its clients are reset.
+        closed, so all its clients are reset. Outside Linux, this also applies to a TCP socket.
         """
         refusing_faults = self._refusing_faults()
-        may_close = bool(refusing_faults) and not self.spec.unix_upstream
+        may_close = bool(refusing_faults) and not self.spec.unix_upstream and portability.IS_LINUX
         self._is_port_closed = may_close and all(fault.may_close_port for fault in refusing_faults)
         on_pending: Callable[[], None] | None
         if self._is_port_closed:

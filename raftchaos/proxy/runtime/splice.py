@@ -19,7 +19,7 @@ import select
 from collections.abc import Callable
 from typing import Final, Protocol
 
-from raftchaos import limits
+from raftchaos import limits, portability
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.runtime.endpoints import PAUSED_FOR_FAIRNESS, SocketEndpoint, is_raw_transport
@@ -28,7 +28,7 @@ from raftchaos.proxy.stats.counters import ProxyCounters
 _PIPE_BYTES: Final = 512 * 1024  # This much data of one direction can wait in the kernel.
 _MAX_SPLICES: Final = 64  # This many pipes use half of the pipe memory that the kernel allows one user.
 
-_SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK
+_SPLICE_FLAGS = os.SPLICE_F_MOVE | os.SPLICE_F_NONBLOCK if portability.IS_LINUX else 0
 _SMALL_READ_BYTES = limits.SPLICE_TRIGGER_BYTES // 8
 _MAX_CONSECUTIVE_SMALL_READS = 16  # After this many small reads, the transfer no longer counts as bulk.
 

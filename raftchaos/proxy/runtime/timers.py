@@ -2,7 +2,7 @@
 
 The timers use CLOCK_BOOTTIME and have a resolution of a quarter of a millisecond. The event loop's own timers are
 unsuitable: they count only whole milliseconds, and they would cost more CPU time than all the other work of delaying a
-message.
+message. They are used only on systems that have no timerfd.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ import os
 from collections.abc import Callable
 from typing import Final
 
+from raftchaos import portability
+
 _COMPACTION_THRESHOLD: Final = 1_000
 """Canceled timers are purged when there are more than this many and they make up more than half of the heap."""
 _MIN_FIRE_INTERVAL_SECONDS: Final = 0.00025  # This lets a busy process handle many timers in one wake-up.
@@ -25,6 +27,7 @@ _CLOCK_BOOTTIME = 7
 _TIMERFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 _TFD_TIMER_ABSTIME = 1
 _NEVER = float("inf")
+_LOOP_RESOLUTION_SECONDS: Final = 0.001  # uvloop rounds a shorter delay to none, which would make the process spin.
 
 
 class _Itimerspec(ctypes.Structure):
@@ -59,13 +62,16 @@ class TimerHeap:
         self._sequence = itertools.count()
         self._armed_at = _NEVER
         self._earliest_fire_at = _MIN_FIRE_INTERVAL_SECONDS  # This must not be 0, which would disarm the timerfd.
+        self._loop = asyncio.get_running_loop()
+        self._open()
+
+    def _open(self) -> None:
         self._spec = _Itimerspec()
         self._spec_pointer = ctypes.byref(self._spec)
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._fd = self._libc.timerfd_create(_CLOCK_BOOTTIME, _TIMERFD_FLAGS)
         if self._fd < 0:
             raise OSError(ctypes.get_errno(), "cannot create a kernel timer")
-        self._loop = asyncio.get_running_loop()
         self._loop.add_reader(self._fd, self._fire)
 
     def call_at(self, at: float, callback: Callable[[float], None]) -> ScheduledTimer:
@@ -128,3 +134,27 @@ class TimerHeap:
             except Exception:  # A bug on one connection must not block the other timers.
                 log.exception("a connection's timer callback failed")
         self._arm(self._heap[0][0] if self._heap else _NEVER)
+
+
+class _EventLoopTimerHeap(TimerHeap):
+    """A `TimerHeap` that is woken by a timer of the event loop, with a resolution of a millisecond."""
+
+    def _open(self) -> None:
+        self._wakeup: asyncio.TimerHandle | None = None
+
+    def close(self) -> None:
+        """Discard all timers."""
+        self._arm(_NEVER)
+        self._heap.clear()
+
+    def _arm(self, at: float) -> None:
+        self._armed_at = at
+        if self._wakeup is not None:
+            self._wakeup.cancel()
+        if at != _NEVER:
+            self._wakeup = self._loop.call_later(max(at - self._now(), _LOOP_RESOLUTION_SECONDS), self._fire)
+
+
+def create_timer_heap(now: Callable[[], float]) -> TimerHeap:
+    """Return the most precise timers that this system has. Raises OSError if no descriptor is free."""
+    return TimerHeap(now) if portability.IS_LINUX else _EventLoopTimerHeap(now)

@@ -24,8 +24,8 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from raftchaos import limits
 from raftchaos.address import parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.files import short_socket_path
 from raftchaos.forward_proxy import ForwardProxy
+from raftchaos.portability import nonblocking_unix_socket, short_socket_path
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""
@@ -81,7 +81,7 @@ async def connect_through(
 
 async def connect_unix(protocol_factory: Callable[[], asyncio.Protocol], socket_name: str) -> None:
     """Connect to a Unix socket. Raises the same errors as `connect_by_name`."""
-    with _closing_on_error(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)) as sock:
+    with _closing_on_error(nonblocking_unix_socket()) as sock:
         async with asyncio.timeout(limits.PROXY_CONNECT_TIMEOUT):
             while not _try_connect_unix(sock, socket_name):  # noqa: ASYNC110 - the kernel signals no event for this
                 await asyncio.sleep(_FULL_BACKLOG_RETRY_SECONDS)
