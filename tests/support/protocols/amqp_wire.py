@@ -44,7 +44,9 @@ def delivery(tag: int, body: bytes = b"secret") -> bytes:
 def opening(*, confirms: bool = True, capabilities: bool = True) -> list[tuple[int, bytes]]:
     """Return the directions and data with which a client logs in, and starts the consumer `worker` on channel 1."""
     supported = {"connection.blocked": capabilities, "consumer_cancel_notify": capabilities}
-    login = Connection.StartOk({"product": "sample", "version": "1.0", "capabilities": dict(supported)})
+    login = Connection.StartOk(
+        {"pid": 7, "platform": ["python"], "product": "sample", "version": "1.0", "capabilities": dict(supported)}
+    )
     confirm_mode = [(UPSTREAM, encode(Confirm.Select())), (DOWNSTREAM, encode(Confirm.SelectOk()))]
     return [
         (UPSTREAM, PROTOCOL_HEADER),

@@ -327,6 +327,17 @@ def method_frame(index: int, channel: int, arguments: bytes) -> bytes:
     return b"\1" + channel.to_bytes(2) + (4 + len(arguments)).to_bytes(4) + index.to_bytes(4) + arguments + b"\xce"
 
 
+def test_the_arguments_of_a_consumer_are_left_to_the_broker() -> None:
+    # The specification has the type U for short integers, which RabbitMQ and pamqp do not use.
+    consume = encode(Basic.Consume(queue="jobs", consumer_tag="second", nowait=True, arguments={"x-priority": 300}))
+    consume = consume.replace(b"x-prioritys", b"x-priorityU")
+    driver = connect()
+    driver.client(consume)
+    driver.set_faults(amqp_error("consumer_cancel"))
+    assert b"x-priorityU" in consume
+    assert take(driver) == [consume + encode(Basic.Cancel("second"), Basic.Cancel("worker")), b""]
+
+
 _VALID_DATA = st.sampled_from(
     [
         *(data for _, data in opening()[1:]),

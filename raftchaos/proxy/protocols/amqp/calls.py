@@ -12,7 +12,7 @@ from typing import Final
 
 from pamqp import commands
 from pamqp.base import Frame as Method
-from pamqp.commands import Basic, Confirm, Connection, Tx
+from pamqp.commands import Basic, Confirm, Tx
 
 from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
@@ -50,10 +50,3 @@ def describe_method(method_class: type[Method], *, has_reply: bool, in_transacti
         in_transaction=in_transaction and kind in (CallKind.WRITE, CallKind.COMMIT, CallKind.ROLLBACK),
         reply_direction=UPSTREAM if method_class in ACKNOWLEDGMENTS else reply_direction,
     )
-
-
-def client_library(login: Connection.StartOk) -> bytes:
-    """Return the name and version that a client gives for itself, or b"" if it gives none."""
-    properties = login.client_properties or {}
-    values = [properties.get("product"), properties.get("version")]
-    return " ".join(value for value in values if isinstance(value, str)).encode()

@@ -2,15 +2,19 @@
 
 A frame consists of its type (1 byte), its channel (2), the size of its payload (4), the payload, and the byte 0xCE.
 pamqp decodes only complete frames, so the framing is done here, where large frames can be passed on in *fragments*.
+
+A *table* is a map of arguments or properties. The proxy needs only a few entries of the client's properties, so tables
+stay encoded. Whether their other entries are valid is for the broker to decide.
 """
 
 from __future__ import annotations
 
+import functools
 import struct
 from collections.abc import Iterator
-from typing import Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
-from pamqp import commands, constants
+from pamqp import commands, constants, decode
 from pamqp.base import Frame as Method
 
 from raftchaos.proxy.protocols.request_response import ProtocolError
@@ -33,6 +37,11 @@ _MIN_FRAME_BYTES: Final = {
     constants.FRAME_BODY: _FRAME_OVERHEAD,
     constants.FRAME_HEARTBEAT: _FRAME_OVERHEAD,
 }
+_LENGTH_BYTES: Final = 4
+_TYPES_WITH_LENGTH: Final = (b"A", b"F", b"S", b"x")
+"""The types of the values in a table that begin with their length: array, table, string and bytes."""
+_TRUE: Final = b"t\1"
+_DECODING_ERRORS: Final = (ValueError, struct.error, ArithmeticError, LookupError, OSError)
 
 MethodT = TypeVar("MethodT", bound=Method)
 
@@ -59,21 +68,87 @@ class Fragment(NamedTuple):
         """The size of the body that the first fragment of a content header frame announces."""
         return int.from_bytes(self.data[_BODY_SIZE])
 
+    @property
+    def arguments(self) -> bytes:
+        """The encoded arguments of the method in this fragment. Raises ProtocolError if the method is too large."""
+        if not self.is_last:
+            raise ProtocolError
+        return self.data[_METHOD_INDEX.stop : -1]
+
     def decode(self, method_class: type[MethodT]) -> MethodT:
         """Return the method in this fragment, whose class the caller has taken from `method_class`.
+
+        An argument that is a table is not decoded, and must not be used.
 
         Raises:
             ProtocolError: The method is malformed or too large.
         """
-        if not self.is_last:
-            raise ProtocolError
+        decoding_class: type[MethodT] = _with_encoded_tables(method_class)
         # The constructors of pamqp warn about deprecated methods, which are not the proxy's business.
-        method = method_class.__new__(method_class)
+        method = decoding_class.__new__(decoding_class)
         try:
-            method.unmarshal(self.data[_METHOD_INDEX.stop : -1])
-        except (ValueError, struct.error, ArithmeticError, LookupError, OSError, RecursionError) as error:
+            method.unmarshal(self.arguments)
+        except _DECODING_ERRORS as error:
             raise ProtocolError from error
         return method
+
+
+@functools.cache
+def _with_encoded_tables(method_class: Any) -> Any:
+    """Return a class that decodes the method's tables as long strings, which have the same form on the wire."""
+    types = {name: method_class.amqp_type(name) for name in method_class.attributes()}
+    if "table" not in types.values():
+        return method_class
+    types = {name: "longstr" if amqp_type == "table" else amqp_type for name, amqp_type in types.items()}
+    return type(method_class.__name__, (method_class,), {"amqp_type": staticmethod(types.__getitem__)})
+
+
+def _read_table(data: bytes) -> dict[bytes, bytes]:
+    """Return the entries of the table at the start of `data`. Each value is still encoded, and begins with its type.
+
+    Raises:
+        ProtocolError: The table is malformed.
+    """
+    entries = {}
+    rest = _content_of(data)
+    try:
+        while rest:
+            value_start = 1 + rest[0]
+            key = rest[1:value_start]
+            value = rest[value_start:]
+            if value.startswith(_TYPES_WITH_LENGTH):
+                value_bytes = 1 + _LENGTH_BYTES + int.from_bytes(value[1 : 1 + _LENGTH_BYTES])
+            else:
+                value_bytes, _ = decode.embedded_value(value)
+            entries[key] = value[:value_bytes]
+            rest = value[value_bytes:]
+    except _DECODING_ERRORS as error:
+        raise ProtocolError from error
+    return entries
+
+
+def _content_of(data: bytes) -> bytes:
+    """Return the content of the string or table at the start of `data`, without the length that precedes it."""
+    return data[_LENGTH_BYTES : _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES])]
+
+
+class ClientProperties(NamedTuple):
+    """What a client says about itself in `connection.start-ok`."""
+
+    library: bytes
+    """The name and version of the client library, or b"" if the client gives none."""
+    capabilities: frozenset[bytes]
+    """The extensions of the protocol that the client supports."""
+
+    @classmethod
+    def from_login(cls, fragment: Fragment) -> ClientProperties:
+        """Read the properties from a `connection.start-ok`. Raises ProtocolError."""
+        properties = _read_table(fragment.arguments)
+        values = [properties.get(key, b"") for key in (b"product", b"version")]
+        library = b" ".join(_content_of(value[1:]) for value in values if value.startswith(b"S"))
+        table = properties.get(b"capabilities", b"")
+        capabilities = _read_table(table[1:]) if table.startswith(b"F") else {}
+        return cls(library, frozenset(name for name, value in capabilities.items() if value == _TRUE))
 
 
 class FrameReader:

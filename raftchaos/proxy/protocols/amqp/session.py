@@ -13,9 +13,8 @@ from pamqp.commands import Basic, Confirm, Connection, Tx
 
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.calls.tracker import CallTracker
-from raftchaos.proxy.protocols.amqp.calls import client_library
 from raftchaos.proxy.protocols.amqp.channel import MAX_CHANNELS, Channel, Confirms, Publish
-from raftchaos.proxy.protocols.amqp.codec import Fragment
+from raftchaos.proxy.protocols.amqp.codec import ClientProperties, Fragment
 from raftchaos.proxy.protocols.request_response import ProtocolError
 
 MAX_CONSUMERS: Final = 10_000
@@ -136,7 +135,7 @@ class Session:
         elif method_class is Tx.Select:
             channel.is_transactional = True
         elif method_class is Connection.StartOk:
-            self._read_client_properties(fragment.decode(Connection.StartOk))
+            self._record_client_properties(ClientProperties.from_login(fragment))
         elif method_class is Connection.TuneOk:
             self.heartbeat_timeout = fragment.decode(Connection.TuneOk).heartbeat
         elif method_class is Connection.Open:
@@ -175,11 +174,9 @@ class Session:
         confirms.add_forwarded(call)
         self._unconfirmed_count += len(confirms.unconfirmed) - previous_count
 
-    def _read_client_properties(self, login: Connection.StartOk) -> None:
-        capabilities = (login.client_properties or {}).get("capabilities")
-        if isinstance(capabilities, dict):
-            self.accepts_blocked = capabilities.get("connection.blocked") is True
-            self.accepts_cancel = capabilities.get("consumer_cancel_notify") is True
-        self._calls.client_library = client_library(login)
+    def _record_client_properties(self, properties: ClientProperties) -> None:
+        self.accepts_blocked = b"connection.blocked" in properties.capabilities
+        self.accepts_cancel = b"consumer_cancel_notify" in properties.capabilities
+        self._calls.client_library = properties.library
         if self.login is not None:
             self.login.client_library = self._calls.client_library
