@@ -246,8 +246,13 @@ class Engine:
 
     @property
     def may_respond(self) -> bool:
-        """Whether a fault may answer requests itself. If so, a client that sends without reading needs backpressure."""
+        """Whether a fault may answer HTTP requests itself, which it can do even if the service is unreachable."""
         return bool(self._http_filter.request_toxics) or self._chain.kubelet_detector is not None
+
+    @property
+    def must_limit_unread_responses(self) -> bool:
+        """Whether a fault may answer in any protocol, so that a client that sends without reading must be paused."""
+        return self.may_respond or self._http_filter.filter_may_respond
 
     @property
     def is_draining(self) -> bool:
@@ -417,7 +422,7 @@ class Engine:
         """Forward the data and EOFs that are due. Repeat until no EOF is pending, because one EOF may cause another."""
         pipeline = self._pipeline
         http_filter = self._http_filter
-        pause_upstream = pause_upstream or (self.may_respond and pipeline.is_full(DOWNSTREAM))
+        pause_upstream = pause_upstream or (pipeline.is_full(DOWNSTREAM) and self.must_limit_unread_responses)
         while True:
             pipeline.advance(UPSTREAM, now, pause_upstream, out)
             pipeline.advance(DOWNSTREAM, now, pause_downstream, out)

@@ -67,6 +67,11 @@ class ProtocolFilter:
         """Whether a fault's change is still in progress, so that `on_data` is needed even without active toxics."""
         return False
 
+    @property
+    def may_respond(self) -> bool:
+        """Whether the filter may answer the client itself, so that the server does not slow the client down."""
+        return False
+
     def flush_partial(self, direction: int, now: float, out: list[Command]) -> None:
         """Send the buffered bytes of an incomplete message, for example because the direction is closing."""
 

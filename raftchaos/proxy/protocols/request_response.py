@@ -195,6 +195,10 @@ class RequestResponseFilter(ProtocolFilter, ABC):
     def has_pending_work(self) -> bool:
         return self._discarding_request
 
+    @property
+    def may_respond(self) -> bool:
+        return bool(self.toxics)
+
     # ---- Data
 
     def observe(self, direction: int, data: bytes, now: float) -> None:

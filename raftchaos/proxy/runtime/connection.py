@@ -217,7 +217,7 @@ class ProxyConnection:
         if (
             direction == UPSTREAM
             and self._endpoints[DOWNSTREAM].pause_reasons & PAUSED_BY_WRITE_BUFFER
-            and engine.may_respond
+            and engine.must_limit_unread_responses
         ):
             self._endpoints[UPSTREAM].pause(PAUSED_BY_UNREAD_RESPONSES)
 
@@ -291,6 +291,8 @@ class ProxyConnection:
         self.execute(self.engine.set_faults(faults, now))
         if not self.engine.may_respond:
             self._fail_if_unreachable()
+        if not self.engine.must_limit_unread_responses:  # The client may not read until it has sent everything.
+            self._endpoints[UPSTREAM].resume(PAUSED_BY_UNREAD_RESPONSES)
         self._fast_path.refresh()
         if not self.engine.is_passive:
             self._stop_splicing()

@@ -193,12 +193,16 @@ class AmqpFilter(ProtocolFilter):
             or any(writer.has_pending_work for writer in self._writers)
         )
 
+    @property
+    def may_respond(self) -> bool:
+        # After a forced close, the filter also answers the client's own closing methods.
+        return bool(self._toxics) or self._close_deadline is not None or self._session.has_forced_close
+
     def is_full(self, direction: int) -> bool:
         return direction == UPSTREAM and (
             self._block is not None
             or self._session.has_many_unconfirmed
             or self._to_client.waiting_count >= limits.MAX_PIPELINED_REQUESTS
-            or (bool(self._toxics) and self._pipeline.is_full(DOWNSTREAM))
         )
 
     def skippable_bytes(self, direction: int) -> int:

@@ -71,6 +71,11 @@ class Session:
         )
 
     @property
+    def has_forced_close(self) -> bool:
+        """Whether a fault has closed a channel, and the client has not confirmed that yet."""
+        return any(channel.forced_close is not None for channel in self._changed_channels.values())
+
+    @property
     def has_many_unconfirmed(self) -> bool:
         """Whether reading from the client should pause until the broker has sent confirms."""
         return self._unconfirmed_count >= MAX_UNCONFIRMED // 2

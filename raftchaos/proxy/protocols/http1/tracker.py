@@ -311,6 +311,11 @@ class Http1Tracker:
             and not any(exchange.editors for exchange in exchanges)
         )
 
+    @property
+    def filter_may_respond(self) -> bool:
+        """Whether the filter of another protocol may answer the client itself."""
+        return self._filter is not None and self._filter.may_respond
+
     def backpressure(self) -> tuple[bool, bool]:
         """Return, for each direction, whether reading from its source should pause."""
         if self._filter is not None:
