@@ -111,6 +111,7 @@ def test_a_sound_worker_passes_without_waiting_for_the_time_limit(peer_cluster: 
         view = peer_cluster.wait_task(task, 120)
 
     assert view["verdict"] == "passed", view["reason"]
+    assert "could not be measured" not in view["reason"]
     (_, drain_code, drain), (_, _, counted) = results_of(view)
     assert (drain_code, drain["afterSeconds"] > 0) == ("backlogDrained", True)
     done_numbers = {int(job_id.split("-")[2]) for job_id in done_file.read_text().split()}
