@@ -390,7 +390,7 @@ class SampleReporter:
                         read_timeout_seconds(task.orchestration),
                         task.orchestration.recover_within_seconds,
                         have_faults_begun=task.may_have_injected,
-                        faults_ended_ms=max((run.ended_ms for run in state.runs_of(task_id)), default=0),
+                        faults_ended_ms=task.recovering_since_ms,
                     )
                 if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
                     rate = load.parameters.requests_per_second / len(senders)

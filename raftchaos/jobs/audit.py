@@ -106,12 +106,14 @@ class JobAudit:
             await self._wait(lambda: not ledger.backlog(numbers), latest_jobs_deadline)
         if not ledger.backlog(numbers):
             await self._wait(lambda: tracker.producer_failure is not None, faults_ended_at + settle_seconds)
+        await self._wait_for_pending_reply()
         await tracker.refresh()
 
         now = tracker.now()
         summary = replace(ledger.summarize(now, numbers), done_twice=ledger.summarize(now).done_twice)
         failure = tracker.read_failure
-        if summary.not_done.count and tracker.reader.has_gaps:
+        has_defects = summary.not_done.count or (summary.done_twice.count and not self._allows_doubled)
+        if has_defects and tracker.reader.has_gaps:
             failure = failure or CompletionsTruncated()
         failure = failure or tracker.producer_failure or self._hung_producer()
         if not accepts_jobs_again and "refused" not in later_replies():
@@ -123,6 +125,17 @@ class JobAudit:
             lasting_refusal=None if accepts_jobs_again or failure else tracker.last_refusal,
             failure=failure,
         )
+
+    async def _wait_for_pending_reply(self) -> None:
+        """Wait until the producer has answered its current job, has failed, or counts as hung."""
+        tracker = self._tracker
+        number = self._ledger.last_number
+
+        def is_decided() -> bool:
+            is_answered = tracker.unanswered_seconds is None or self._ledger.last_number > number
+            return is_answered or self._hung_producer() is not None
+
+        await self._wait(is_decided, tracker.now() + self._timeout_seconds + POLL_INTERVAL_SECONDS)
 
     def _hung_producer(self) -> ProducerUnresponsive | None:
         seconds = self._tracker.unanswered_seconds

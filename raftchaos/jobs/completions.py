@@ -67,7 +67,7 @@ class CompletionReader(ABC):
     """Reads the completions of one ledger's jobs."""
 
     has_gaps = False
-    """Whether completions may have been deleted before they were read. A job may then wrongly appear not done."""
+    """Whether the source was truncated or rewritten. A job may then wrongly appear not done, or done twice."""
 
     async def read(self) -> Mapping[int, int]:
         """Return how often each job has been done so far, by number. Raises JobLedgerError; a later call may work."""
@@ -146,9 +146,12 @@ class _OpenFile:
         """Return whether a file has the bytes that were read last, at the same position."""
         return os.pread(fd, len(self._fingerprint), self.position - len(self._fingerprint)) == self._fingerprint
 
-    def read_new_bytes(self) -> None:
+    def read_new_bytes(self, is_canceled: Callable[[], bool]) -> None:
         size = os.fstat(self.fd).st_size  # A fixed end, so that a fast writer cannot keep this loop running.
-        while self.position < size and (chunk := os.pread(self.fd, _CHUNK_BYTES, self.position)):
+        while self.position < size and not is_canceled():
+            chunk = os.pread(self.fd, _CHUNK_BYTES, self.position)
+            if not chunk:
+                return
             self._scanner.feed(chunk)
             self.position += len(chunk)
             self._fingerprint = (self._fingerprint + chunk)[-_FINGERPRINT_BYTES:]
@@ -196,7 +199,7 @@ class FileReader(CompletionReader):
                 if not file.is_continued_by(file.fd):
                     self.has_gaps = True
                     self._files[index] = self._from_start(file.fd)
-                self._files[index].read_new_bytes()
+                self._files[index].read_new_bytes(lambda: self._is_closed)
             return dict(self._totals)
         finally:
             self._close_files(keep=0 if self._is_closed else 1 + _MAX_ROTATED_FILES)

@@ -74,6 +74,8 @@ def _count(load: str, findings: Sequence[JobFindings]) -> JobsCounted:
     fully_read = [
         ledger for ledger in findings if not isinstance(ledger.failure, CompletionsUnreadable | CompletionsTruncated)
     ]
+    # A file that was rewritten may repeat completions that had already been read.
+    read_once = [ledger for ledger in findings if not isinstance(ledger.failure, CompletionsTruncated)]
     delays = [ledger.summary.delays for ledger in findings if ledger.summary.delays]
     return JobsCounted(
         load,
@@ -84,7 +86,7 @@ def _count(load: str, findings: Sequence[JobFindings]) -> JobsCounted:
         median_delay_seconds=max((delay.median_seconds for delay in delays), default=0.0),
         max_delay_seconds=max((delay.max_seconds for delay in delays), default=0.0),
         not_done=_merge([(ledger.summary.not_done, ledger.waited_seconds) for ledger in fully_read]),
-        done_twice=_merge([(ledger.summary.done_twice, ledger.waited_seconds) for ledger in findings]),
+        done_twice=_merge([(ledger.summary.done_twice, ledger.waited_seconds) for ledger in read_once]),
     )
 
 

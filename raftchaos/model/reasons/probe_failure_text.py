@@ -245,7 +245,9 @@ def _describe_job_ledger_failure(failure: probe_failures.JobLedgerFailure) -> st
         case probe_failures.CompletionsUnreadable():
             return f"the completed jobs cannot be read: {failure.error}"
         case probe_failures.CompletionsTruncated():
-            return "the file of completed jobs was truncated, so the missing jobs may have been done; only append to it"
+            return (
+                "the file of completed jobs was truncated, so jobs may wrongly seem missing or repeated; append to it"
+            )
         case probe_failures.NoJobAccepted():
             return f"no job was accepted: {_describe(failure.cause) if failure.cause else 'none was answered'}"
         case probe_failures.NoJobDone():

@@ -747,7 +747,7 @@ class CompletionsUnreadable(MeasurementFailure, frozen=True, tag="completionsUnr
 
 
 class CompletionsTruncated(MeasurementFailure, frozen=True, tag="completionsTruncated"):
-    """Jobs seem not to be done, but the file of completions was truncated and may have listed them."""
+    """Jobs seem not to be done, or done twice, but the file of completions was truncated, which may be the cause."""
 
 
 class NoJobAccepted(MeasurementFailure, frozen=True, tag="noJobAccepted"):

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any
 
 import aiohttp
 from msgspec import convert
@@ -38,9 +38,6 @@ from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.response import HttpResponse, drain_response
 from raftchaos.probes.service_client import HttpRequest, ServiceClient, ServiceUnreachableError
-
-_MAX_NOTICE_DELAY_SECONDS: Final = 5.0
-"""The longest plausible time until a node learns that the faults have ended. It limits the harm of a wrong clock."""
 
 
 async def _call_helper(
@@ -135,6 +132,8 @@ class JobRecorder:
             allows_doubled="doubled" in (self._spec.allow or ()),
         )
         self._opened_at = self._tracker.now()
+        self._before_faults_at = self._opened_at
+        """The latest time at which, as far as this node knew, no fault had begun."""
         self._wake = asyncio.Event()
         """Set when a job was accepted or the faults have ended. A paused load therefore builds no backlog."""
         self._findings: JobFindings | None = None
@@ -145,6 +144,8 @@ class JobRecorder:
         """Apply the latest assignment from the main process."""
         self._assignment = assignment
         self._sender_count = max(self._sender_count, assignment.sender_count)
+        if not assignment.have_faults_begun:
+            self._before_faults_at = self._tracker.now()
         if assignment.is_due:
             self._wake.set()
 
@@ -188,12 +189,20 @@ class JobRecorder:
                 if self._spec.backlog and self._may_fill_backlog():
                     with contextlib.suppress(JobLedgerError):  # The tracker keeps the failure for the next report.
                         await self._audit.fill_backlog(self._may_fill_backlog)
-            notice_delay = time.time() - self._assignment.faults_ended_ms / 1000
-            faults_ended_at = self._tracker.now() - min(max(0.0, notice_delay), _MAX_NOTICE_DELAY_SECONDS)
             self._findings = await self._audit.verify(
-                faults_ended_at, self._assignment.recovery_seconds, self._spec.settle_seconds or 0.0
+                self._faults_ended_at(), self._assignment.recovery_seconds, self._spec.settle_seconds or 0.0
             )
             await asyncio.Event().wait()
+
+    def _faults_ended_at(self) -> float:
+        """Return the end of the last fault on the tracker's clock.
+
+        A hook or an election may have delayed the news for any length of time. The time comes from the leader's clock,
+        so it is limited to the period in which the faults can have ended.
+        """
+        now = self._tracker.now()
+        seconds_ago = time.time() - self._assignment.faults_ended_ms / 1000
+        return min(max(self._before_faults_at, now - seconds_ago), now)
 
     def _may_fill_backlog(self) -> bool:
         return self._has_lease() and not self._assignment.have_faults_begun

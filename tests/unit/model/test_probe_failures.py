@@ -261,7 +261,7 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.CompletionsUnreadable("denied"), "the completed jobs cannot be read: denied"),
     (
         probe_failures.CompletionsTruncated(),
-        "the file of completed jobs was truncated, so the missing jobs may have been done; only append to it",
+        "the file of completed jobs was truncated, so jobs may wrongly seem missing or repeated; append to it",
     ),
     (
         probe_failures.NoJobAccepted(probe_failures.JobRefused("error")),
