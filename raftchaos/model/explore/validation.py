@@ -122,6 +122,12 @@ def _find_conflicts(spec: OrchestrationSpec) -> Iterator[tuple[Path, str, str]]:
             spec.coordination_mode,
             "parallel, because a request may pass through the proxies of any node",
         ),
+        (
+            any(load.command is not None for load in spec.load),
+            ("load",),
+            "a load of jobs",
+            "loads that send requests to the entry proxy; for a worker, use steps or `raftchaos scan --enqueue`",
+        ),
         (spec.steps_in_parallel, ("stepsInParallel",), "true", "false: a search has no steps"),
         (spec.retarget != "never", ("retarget",), spec.retarget, "never, because a search targets proxies"),
         (

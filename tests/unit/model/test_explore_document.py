@@ -155,6 +155,12 @@ def test_fault_secrets_are_redacted_and_a_search_without_any_is_unchanged() -> N
         ({}, {"targetPods": {"namespace": "shop"}}, "targetPods", "nodes"),
         ({}, {"targetNodes": {"count": 1}}, "targetNodes", "names or selector"),
         ({}, {"rollout": {"stages": [1, 2]}}, "rollout", "customersPercent"),
+        (
+            {},
+            {"load": [{"name": "a", "command": ["put"], "requestsPerSecond": 1, "ledger": {"read": {"file": "done"}}}]},
+            "load",
+            "a load of jobs",
+        ),
         ({}, {"maxIterations": 2}, "maxIterations", "schedule"),
         ({}, {"coordinationMode": "sequential"}, "coordinationMode", "parallel"),
         ({}, {"safety": {"abortOnHealthBelow": 50}}, "safety.abortOnHealthBelow", "requests with injected faults"),
