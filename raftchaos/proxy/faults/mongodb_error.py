@@ -163,7 +163,9 @@ class MongoDbErrorToxic(MongoDbToxic):
         self._fault.effect.add_affected("commands")
         details: dict[str, Any] = {"wtimeout": True} if self._fault.error == "write_concern_timeout" else {}
         details["writeConcern"] = {"w": "majority", "wtimeout": 0, **write_concern}
-        write_concern_error = {**error.fields(), "errInfo": details}
+        # A server sends the version only at the top level, where pymongo does not look for it. pymongo would then wait
+        # for the next hello, which follows a real step-down at once, but here could take as long as ten seconds.
+        write_concern_error = {**error.fields(), "errInfo": details, **_state_fields(error, "", hello)}
         return {**reply, "writeConcernError": write_concern_error, **_state_fields(error, label, hello)}
 
     @property

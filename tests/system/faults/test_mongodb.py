@@ -211,6 +211,18 @@ def test_a_write_waits_for_a_primary_until_the_fault_ends(
     assert replica_set.count() == count_before + 1
 
 
+def test_a_write_is_retried_without_waiting_for_the_monitor_after_a_step_down(proxy: Proxy, driver: Driver) -> None:
+    """The server's next reply to the monitor is due only after the driver would have given up."""
+    url = f"mongodb://{proxy.address}/?replicaSet=rs&heartbeatFrequencyMS=60000&serverSelectionTimeoutMS=20000"
+    # The delay lets the monitor open its stream before the error arrives.
+    with (
+        proxy.latency(latency_ms=300, call={"name": "insert orders"}),
+        proxy.mongodb_error(error="interrupted_by_step_down", call={"count": 1}) as fault,
+    ):
+        assert driver(url, "insert") == []
+    assert fault.touched == 1
+
+
 def test_a_lost_reply_is_retried_without_a_second_write(replica_set: ReplicaSet, proxy: Proxy, driver: Driver) -> None:
     count_before = replica_set.count()
     with proxy.lose_reply(call={"name": "insert orders", "count": 1}) as fault:
