@@ -12,7 +12,7 @@ from __future__ import annotations
 import functools
 import struct
 from collections.abc import Iterator
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 from pamqp import commands, constants, decode
 from pamqp.base import Frame as Method
@@ -83,7 +83,7 @@ class Fragment(NamedTuple):
         Raises:
             ProtocolError: The method is malformed or too large.
         """
-        decoding_class: type[MethodT] = _with_encoded_tables(method_class)
+        decoding_class: type[MethodT] = _with_encoded_tables(cast(Any, method_class))
         # The constructors of pamqp warn about deprecated methods, which are not the proxy's business.
         method = decoding_class.__new__(decoding_class)
         try:
