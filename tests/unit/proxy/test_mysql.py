@@ -153,3 +153,41 @@ def test_an_error_that_no_server_sends_is_refused_with_a_hint(type_: str, error:
     step = f"{{name: a, scenario: {type_}, parameters: {{error: {error!r}}}}}"
     with pytest.raises(InvalidDocument, match=hint):
         resolve_experiment(f"{{{head}, spec: {{steps: [{step}]}}}}")
+
+
+def execute(statement_id: int) -> bytes:
+    return mysql_packet(0, b"\x17" + statement_id.to_bytes(4, "little") + bytes(5))
+
+
+def prepare_ok(statement_id: int) -> bytes:
+    return mysql_packet(1, b"\0" + statement_id.to_bytes(4, "little") + bytes(7))
+
+
+@pytest.mark.parametrize("row_count", [0, 252, 300])
+def test_a_connection_that_has_pipelined_gets_a_later_fault(row_count: int) -> None:
+    """The responses arrive in one read. With 252 rows, the first response ends with the sequence ID 0."""
+    driver = mysql_connection()
+    commands = [b"\3select 1", b"\x0e", b"\x16delete from a", b"\x16select 2", b"\3do 1"]
+    driver.client(b"".join(mysql_packet(0, command) for command in commands))
+    eof = b"\xfe\0\0\2\0"
+    payloads = [b"\1", b"\3def", eof, *[b"\0"] * row_count, eof]
+    result = b"".join(mysql_packet(number % 256, payload) for number, payload in enumerate(payloads, 1))
+    ok = mysql_packet(1, bytes(7))
+    driver.service(result + ok + prepare_ok(7) + prepare_ok(8) + ok)
+    driver.set_faults(fault("mysql_error", error="lock_wait_timeout"))
+    driver.client(execute(7))
+    assert b"Lock wait timeout" in driver.sent[DOWNSTREAM]
+    driver.client(execute(8))
+    assert driver.sent[UPSTREAM].endswith(execute(8))
+
+
+def test_a_prepared_statement_that_is_in_use_is_not_forgotten() -> None:
+    driver = mysql_connection()
+    for statement_id in range(1, 1_100):
+        driver.client(mysql_packet(0, b"\x16delete from a"))
+        driver.service(prepare_ok(statement_id))
+        driver.client(execute(1))
+        driver.service(mysql_packet(1, bytes(7)))
+    driver.set_faults(fault("mysql_error", error="lock_wait_timeout"))
+    driver.client(execute(1))
+    assert b"Lock wait timeout" in driver.sent[DOWNSTREAM]

@@ -100,6 +100,28 @@ class PacketReader:
         self.buffer = data[offset:]
 
 
+class ResponseFinder:
+    """Finds the first packet of each response by its sequence ID. It must be created between two responses."""
+
+    __slots__ = ("_next_sequence_id", "_reader")
+
+    def __init__(self) -> None:
+        self._reader = PacketReader()
+        self._next_sequence_id: int | None = None  # The ID of a packet that would continue the current response.
+
+    def feed(self, data: bytes) -> Iterator[bytes]:
+        """Yield the start of the payload of each packet that begins a response."""
+        for fragment in self._reader.feed(data):
+            if (packet := fragment.request) is None:
+                continue
+            sequence_id = packet.sequence_id % _SEQUENCE_IDS
+            if sequence_id != self._next_sequence_id:
+                yield packet.payload
+            # A response that ends just after its IDs have wrapped around is followed by the ID 1 in any case.
+            ends_at_zero = sequence_id == 0 and packet.payload[:1] in (EOF, ERR)
+            self._next_sequence_id = None if ends_at_zero else (sequence_id + 1) % _SEQUENCE_IDS
+
+
 def negotiate_capabilities(greeting: bytes, handshake_response: bytes) -> int:
     """Return the capabilities that both sides have, given the payloads of their first packets.
 

@@ -31,7 +31,7 @@ from raftchaos.proxy.protocols.sql_calls import describe_statement
 from raftchaos.proxy.protocols.sql_names import statement_name
 from raftchaos.proxy.protocols.sql_statements import split_statements
 
-_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the oldest one is forgotten.
+_MAX_PREPARED_STATEMENTS: Final = 1_000  # Beyond this number, the least recently used one is forgotten.
 _MAX_OK_PREFIX_BYTES: Final = 32  # This covers an OK packet up to its status flags.
 _LATEST_STATEMENT_ID: Final = b"\xff" * 4  # MariaDB's clients use it to execute a statement before they know its ID.
 _DEADLOCK: Final = ERR + (1213).to_bytes(2, "little")
@@ -70,13 +70,14 @@ class MySqlFilter(RequestResponseFilter):
         "_hides_packet",
         "_latest_ok_packet",
         "_packet_reader",
-        "_pending_prepare",
         "_prepared_statements",
         "_read_only_mode",
         "_read_only_toxic",
         "_relayed_bytes",
+        "_response_finder",
         "_responses",
         "_server_reader",
+        "_unanswered",
     )
 
     protocol: ClassVar[str] = "mysql"
@@ -88,7 +89,10 @@ class MySqlFilter(RequestResponseFilter):
         self._greeting = b""  # The server's first packet.
         self._capabilities = 0
         self._handshake_response_seen = False
-        self._pending_prepare: bytes | None = None  # The SQL text of a COM_STMT_PREPARE that has no response yet.
+        # The commands whose response has not begun: None for a timed statement, the SQL text for a COM_STMT_PREPARE,
+        # and b"" for any other command.
+        self._unanswered: deque[bytes | None] = deque(maxlen=limits.MAX_PIPELINED_REQUESTS)
+        self._response_finder: codec.ResponseFinder | None = None  # It exists once the client has pipelined a command.
         self._prepared_statements: dict[bytes, bytes] = {}  # The SQL text by statement ID.
         self._latest_ok_packet = b""  # The start of its payload, which has the state of the transaction.
         self._responses: deque[_Response] = deque()  # Empty while responses are not parsed.
@@ -151,7 +155,7 @@ class MySqlFilter(RequestResponseFilter):
             is_between_commands = not (reader.remaining_bytes or reader.buffer or reader.is_wrapping_around)
             if is_query and is_between_commands and self._handshake_response_seen:
                 sql = codec.query_text(data[HEADER_BYTES:], self._capabilities)
-                self.command_timer.on_request(statement_name(sql, mysql=True))
+                self._track_command(statement_name(sql, mysql=True))
             else:
                 self.observe_requests(data)
         elif not self._handshake_response_seen:
@@ -165,28 +169,35 @@ class MySqlFilter(RequestResponseFilter):
                         self._responses.popleft()
                 self._relayed_bytes = len(self._server_reader.buffer)
 
+    def _track_command(self, name: str = "", prepared_sql: bytes = b"") -> None:
+        """Record a command that gets a response. One without a `name` is not timed."""
+        if self._unanswered and self._response_finder is None:
+            self._response_finder = codec.ResponseFinder()
+        self._unanswered.append(None if name else prepared_sql)
+        if name:
+            self.command_timer.on_request(name)
+
     def _track_response(self, data: bytes) -> None:
-        """Record data for the client, which may be the start of a response."""
-        # `data[4:5]` is the first byte of the payload, after the packet header.
-        if data[4:5] == OK and self._pending_prepare is None:
-            self._latest_ok_packet = data[HEADER_BYTES:_MAX_OK_PREFIX_BYTES]
-        if self.command_timer.pending_requests:
+        """Record data for the client. Unless the client pipelines, only its first byte can start a response."""
+        if self._response_finder is None:
+            self._on_response_start(data[HEADER_BYTES:_MAX_OK_PREFIX_BYTES])
+        else:
+            for payload in self._response_finder.feed(data):
+                self._on_response_start(payload[:_MAX_OK_PREFIX_BYTES])
+
+    def _on_response_start(self, payload: bytes) -> None:
+        prepared_sql = self._unanswered.popleft() if self._unanswered else b""
+        if prepared_sql is None:
             # Rows are not parsed, so a command is timed until the first byte of its response.
-            self.command_timer.on_response(failed=data[4:5] == ERR)
-        if self._pending_prepare is not None:
-            self._on_prepare_response(data)
-
-    def _on_prepare_response(self, data: bytes) -> None:
-        """Store the SQL text under its statement ID if the server has prepared the statement.
-
-        The response is then COM_STMT_PREPARE_OK, whose payload begins with a zero byte and the four-byte ID.
-        """
-        sql = self._pending_prepare
-        self._pending_prepare = None
-        if sql is not None and len(data) >= 9 and data[4] == 0:
-            self._prepared_statements[data[5:9]] = sql
-            if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
-                del self._prepared_statements[next(iter(self._prepared_statements))]
+            self.command_timer.on_response(failed=payload[:1] == ERR)
+        if payload[:1] != OK:
+            return
+        if not prepared_sql:
+            self._latest_ok_packet = payload
+            return
+        self._prepared_statements[payload[1:5]] = prepared_sql  # COM_STMT_PREPARE_OK has the statement's ID there.
+        if len(self._prepared_statements) > _MAX_PREPARED_STATEMENTS:
+            del self._prepared_statements[next(iter(self._prepared_statements))]
 
     def on_request_forwarded(self, request: Packet) -> None:
         if not self._handshake_response_seen:
@@ -194,12 +205,23 @@ class MySqlFilter(RequestResponseFilter):
             self._capabilities = codec.negotiate_capabilities(self._greeting[HEADER_BYTES:], request.payload)
             self._responses.append(_Response(codec.ResponseParser(ResponseFormat.LOGIN, self._capabilities)))
             self.calls.client_library = mysql_calls.client_library(request.payload)
-        elif request.sequence_id == 0 and request.payload[:1] == codec.COM_STMT_CLOSE:
-            self._prepared_statements.pop(request.payload[1:5], None)
-        elif request.sequence_id == 0 and request.payload[:1] == codec.COM_STMT_PREPARE:
-            self._pending_prepare = self._prepared_statements[_LATEST_STATEMENT_ID] = request.payload[1:]
+        elif request.sequence_id == 0:
+            self._on_command_forwarded(request)
+
+    def _on_command_forwarded(self, request: Packet) -> None:
+        command = request.payload[:1]
+        statement_id = request.payload[1:5]
+        if command == codec.COM_STMT_CLOSE:
+            self._prepared_statements.pop(statement_id, None)
+        elif command == codec.COM_STMT_PREPARE:
+            self._prepared_statements[_LATEST_STATEMENT_ID] = request.payload[1:]
+            self._track_command(prepared_sql=request.payload[1:])
         elif sql := self._executed_sql(request):
-            self.command_timer.on_request(statement_name(sql, mysql=True))
+            if command != codec.COM_QUERY:  # Reinserting marks the statement as recently used.
+                self._prepared_statements[statement_id] = self._prepared_statements.pop(statement_id)
+            self._track_command(statement_name(sql, mysql=True))
+        elif codec.response_format(command) is not None:
+            self._track_command()
 
     def _executed_sql(self, request: Packet) -> bytes:
         """Return the start of the SQL text that the packet executes, or b"" if there is none or it is unknown."""
@@ -256,7 +278,7 @@ class MySqlFilter(RequestResponseFilter):
         sql = self._executed_sql(request)
         query = MySqlRequest(sql.decode(errors="replace"), self._is_mariadb)
         response = _Response(codec.ResponseParser(expected_format, self._capabilities))
-        if not self._responses and (self.command_timer.pending_requests or self._pending_prepare is not None):
+        if not self._responses and self._unanswered:
             # The client has pipelined this command behind one from before the fault, whose response is not parsed.
             if self._read_only_toxic is not None and self._read_only_toxic.read_only_effect is not None:
                 self._read_only_toxic.read_only_effect.add(MissCause.POSSIBLE_WRITE)
@@ -273,7 +295,7 @@ class MySqlFilter(RequestResponseFilter):
             self._responses.append(response)
             return None
         name = statement_name(sql, mysql=True)
-        self.command_timer.on_request(name)
+        self._track_command(name)
         self._responses.append(response)
         if response.error.startswith(_DEADLOCK) or name == "commit":
             # A real deadlock or failed COMMIT rolls back the transaction.
