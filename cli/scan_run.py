@@ -84,13 +84,13 @@ def run_scan(
 
 
 def print_scan_notes(scan: Scan) -> None:
-    """Print why the scan's task has no result, if it has none, and where the service's output is."""
+    """Print why the scan's task has no result, if it has none, and where the command's output is."""
     if scan.end_error is not None:
         print_note(f"note: {scan.end_error.message}")
     if scan.jobs_error is not None:
         print_note(f"error: {scan.jobs_error.message}")
     if scan.log_file is not None:
-        print_note(f"The output of the service is in {scan.log_file}.")
+        print_note(f"The output of the command is in {scan.log_file}.")
 
 
 def _run(scan: Scan, peers: str) -> ScanResult | None:

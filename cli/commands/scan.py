@@ -119,10 +119,10 @@ class _Options:
 @click.option(
     "--trial",
     "trials",
-    type=click.Choice(_TRIALS),
-    metavar="KIND",
+    metavar="KIND|NAME",
     multiple=True,
-    help=f"With --enqueue: try only this fault: {', '.join(_TRIALS)}. Repeatable.",
+    help=f"With --enqueue: try only this fault ({', '.join(_TRIALS)}), or only the trial with this name in the "
+    "result. Repeatable.",
 )
 @allow_host_option
 @click.option(
@@ -229,7 +229,6 @@ def _refuse_unrelated_options(options: _Options) -> None:
 def _worker_plan(options: _Options) -> WorkerPlan | None:
     from raftchaos.core.scan.settings import WorkerSettings
     from raftchaos.model.probes.base import is_url
-    from raftchaos.model.scan.workers import WorkerFault
     from raftchaos.scan.plan import WorkerPlan
 
     if options.enqueue is None:
@@ -246,8 +245,11 @@ def _worker_plan(options: _Options) -> WorkerPlan | None:
             "--enqueue needs either --done or --done-command",
             hint="let each job append its ID to a file, and name that file with --done",
         )
-    faults = frozenset(map(WorkerFault, options.trials or _TRIALS))
-    settings = WorkerSettings(options.recover_within, options.exactly_once, faults)
+    for selector in options.trials:
+        if selector.partition(" ")[0] not in _TRIALS:
+            hint = f"use one of {', '.join(_TRIALS)}, or a name such as 'lost-reply BLMOVE'"
+            raise UsageError(f"there is no trial {selector!r}", hint=hint)
+    settings = WorkerSettings(options.recover_within, options.exactly_once, options.trials)
     return WorkerPlan(_split_command("--enqueue", options.enqueue), done, options.fault_producer, settings)
 
 

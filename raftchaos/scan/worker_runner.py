@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.core.scan.worker_findings import judge_trials
-from raftchaos.core.scan.worker_trials import WorkerSpeed, not_reached, plan_trials
+from raftchaos.core.scan.worker_trials import WorkerSchedule, WorkerSpeed, not_reached, plan_trials
 from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.tracker import JobTracker
 from raftchaos.model.scan.progress import FindingConfirmed, ScanEvent, WorkerMeasured, WorkerTrialStarted
 from raftchaos.model.scan.results import Dependency, NotReached, NotReachedReason, ScanResult
-from raftchaos.model.scan.workers import ScannedWorker, WorkerState, WorkerTrial, WorkerTrialResult
+from raftchaos.model.scan.workers import ScannedWorker, WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
 from raftchaos.scan.budget import run_within_budget
 from raftchaos.scan.command import LoggedCommand
 from raftchaos.scan.plan import ScanPlan
@@ -83,6 +83,7 @@ class WorkerScanner:
         Raises:
             ScanNotStarted: The worker exits, or does not do its jobs.
             JobLedgerError, JobsRefused: The producer or the source of completions does not work.
+            UsageError: The settings name a trial that does not apply to this worker.
         """
         speed = await self._worker.start_and_measure()
         await self._tracer.refresh()
@@ -93,6 +94,8 @@ class WorkerScanner:
         calls = self._tracer.calls_since(0.0)
         self.has_seen_calls = bool(calls)
         schedule = plan_trials(self._dependencies, calls, self._settings)
+        if calls:
+            _check_selection(self._settings.selection, schedule)
         self._pending += schedule.trials
         self._not_reached += schedule.impossible
         return speed
@@ -159,10 +162,20 @@ class WorkerScanner:
             return
         self._finished.append(_FinishedTrial(result, self._worker.numbers_from(first_number)))
         self._pending.popleft()
-        self._announce_findings()
         if result.has_damage:
-            # The counts are final by now. The next trial must not inherit a full prefetch buffer or a dead thread.
-            await self._worker.replace()
+            await self._replace_worker()
+        self._announce_findings()
+
+    async def _replace_worker(self) -> None:
+        """Replace a worker that the latest trial has damaged, so that the next one inherits no dead thread or buffer.
+
+        The backlog of a stalled worker is a finding of its own only if the new worker does not do it either.
+        """
+        worker = self._worker
+        result, numbers = self._finished[-1]
+        await worker.replace()
+        if result.worker is WorkerState.STALLED:
+            await worker.wait_until(lambda: not worker.ledger.backlog(numbers))
 
     async def _blame_previous_trial(self, runner: WorkerTrialRunner, first_number: int) -> None:
         """Record that the worker has failed after it had seemed to recover. The jobs since then join that trial."""
@@ -187,8 +200,8 @@ class WorkerScanner:
             exit_code=exit_code,
         )
         self._finished[-1] = _FinishedTrial(result, numbers)
+        await self._replace_worker()
         self._announce_findings()
-        await worker.replace()
 
     async def _take_last_look(self, runner: WorkerTrialRunner) -> None:
         """Keep counting for a while. A job that was done but not acknowledged comes back only when its lease ends."""
@@ -215,6 +228,14 @@ class WorkerScanner:
             if finding.fingerprint not in self._announced_findings:
                 self._announced_findings.add(finding.fingerprint)
                 self._on_event(FindingConfirmed(finding))
+
+
+def _check_selection(selection: Sequence[str], schedule: WorkerSchedule) -> None:
+    """Raise `UsageError` for the name of a trial that does not exist. A kind of fault need not apply to each worker."""
+    for selector in selection:
+        if selector not in list(WorkerFault) and not any(trial.matches(selector) for trial in schedule.trials):
+            names = dict.fromkeys(trial.name for trial in (*schedule.trials, *schedule.unselected))
+            raise UsageError(f"this worker has no trial {selector!r}", hint=f"its trials are: {', '.join(names)}")
 
 
 def _queue_library(command: Sequence[str]) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
@@ -36,6 +37,9 @@ _MAX_RESETS_SECONDS: Final = 80.0
 _TEST_JOBS: Final = 3
 """The number of jobs that ask whether the worker goes on. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
+_KILL_COUNT: Final = 2
+"""A single kill may fall between two jobs, when the worker holds none."""
+_POLLS_PER_JOB: Final = 10
 
 
 class Recovery(NamedTuple):
@@ -129,11 +133,9 @@ class WorkerTrialRunner:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
             case WorkerFault.KILL:
-                await self._worker.command.kill()
-                await self._worker.start_again()
-                return 1
+                return await self._kill_during_jobs()
             case WorkerFault.LOST_REPLY:
-                return await self._lose_replies(faults)
+                return await self._lose_replies(trial)
             case WorkerFault.RESETS if trial.call:
                 return await self._reset_at_deliveries(faults)
             case WorkerFault.RESETS:
@@ -173,13 +175,40 @@ class WorkerTrialRunner:
         """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
-    async def _lose_replies(self, faults: Sequence[TrialFault]) -> int:
-        """Lose single replies, and let the worker finish a job between two of them."""
+    async def _kill_during_jobs(self) -> int:
+        """Kill the worker and start it again, and repeat that once it does jobs."""
+        worker = self._worker
+        kill_count = 0
+        while True:
+            await self._wait_for_middle_of_job()
+            await worker.command.kill()
+            await worker.start_again()
+            kill_count += 1
+            if kill_count == _KILL_COUNT or not await self._enqueue_backlog(self._speed.backlog):
+                return kill_count
+
+    async def _wait_for_middle_of_job(self) -> None:
+        """Wait until a worker that does one job at a time is most likely running one, rather than fetching it."""
+        worker = self._worker
+        interval_seconds = 1 / self._speed.jobs_per_second
+        end = now() + 2 * interval_seconds
+        await worker.jobs.refresh()
+        done_count = worker.done_count(self._first_number)
+        while now() < end and worker.done_count(self._first_number) == done_count:
+            await asyncio.sleep(interval_seconds / _POLLS_PER_JOB)
+            await worker.jobs.refresh()
+        await self._tracer.watch(interval_seconds / 2)
+
+    async def _lose_replies(self, trial: WorkerTrial) -> int:
+        """Lose single replies, and let the worker finish a job between two of them.
+
+        The first call after a job is the same one each time, so each round lets one more call pass.
+        """
         worker = self._worker
         end = now() + _LOST_REPLY_SECONDS
         lost_count = 0
         while lost_count < _MAX_LOST_REPLIES:
-            (fault,) = await self._inject(faults)
+            (fault,) = await self._inject([worker_trials.lost_reply(trial, lost_count + 1)])
             await self._wait_for_call(fault)
             await self._tracer.revert([fault])
             if not self._tracer.has_affected_traffic(fault):

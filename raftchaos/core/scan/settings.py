@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from raftchaos.model.scan.workers import WorkerFault
+from raftchaos.model.scan.workers import WorkerTrial
 
 
 @dataclass(frozen=True)
@@ -29,4 +29,9 @@ class WorkerSettings:
     """How long jobs may stay open after a fault while the worker finishes no job at all."""
     forbids_duplicates: bool = False
     """Whether a job that is done twice is a finding. It is counted in any case."""
-    faults: frozenset[WorkerFault] = frozenset(WorkerFault)
+    selection: tuple[str, ...] = ()
+    """The kinds of fault, or the names of single trials, to run. If it is empty, all trials run."""
+
+    def selects(self, trial: WorkerTrial) -> bool:
+        """Return whether a trial is to be run."""
+        return not self.selection or any(map(trial.matches, self.selection))

@@ -43,6 +43,7 @@ _LOST_REPLY_ORDER: Final = (
 _DELIVERY_CALLS: Final = (AMQP_DELIVER_CALL, "basic.get")
 """The calls with which an AMQP broker hands over a message, and counts that against the message's delivery limit."""
 _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
+_SQL_PROTOCOLS: Final = (CallProtocol.POSTGRESQL, CallProtocol.MYSQL)
 _DEMOTIONS: Final[dict[str, tuple[str, str]]] = {
     CallProtocol.REDIS: ("redis_error", "readonly"),
     CallProtocol.POSTGRESQL: ("postgresql_error", "read_only_sql_transaction"),
@@ -88,34 +89,38 @@ class WorkerSchedule(NamedTuple):
 
     trials: tuple[WorkerTrial, ...]
     impossible: tuple[NotReached, ...]
+    unselected: tuple[WorkerTrial, ...]
+    """The trials that apply to the worker, but that the settings leave out."""
 
 
 def plan_trials(dependencies: Sequence[Dependency], calls: Sequence[Call], settings: WorkerSettings) -> WorkerSchedule:
-    """Return the trials of the kinds that the settings select.
+    """Return the trials that the settings select.
 
     Args:
         calls: The calls that the worker made while it did jobs without faults.
     """
     trials: list[WorkerTrial] = []
     impossible: list[NotReached] = []
+    left_out: list[WorkerTrial] = []
     for dependency in dependencies:
         name = dependency.name
         own_calls = [call for call in calls if call.proxy == name]
         if not own_calls:
             impossible.append(NotReached(NotReachedReason.UNUSED_BY_JOBS, dependency=name))
             continue
-        call_names = _lost_reply_calls(own_calls)
-        trials += _trials_at(dependency, call_names[:_MAX_LOST_REPLY_CALLS])
-        if WorkerFault.LOST_REPLY in settings.faults:
-            left_out = (WorkerTrial(WorkerFault.LOST_REPLY, name, call) for call in call_names[_MAX_LOST_REPLY_CALLS:])
-            impossible += [not_reached(trial, NotReachedReason.TOO_MANY_CALLS) for trial in left_out]
-        if WorkerFault.DEMOTION in settings.faults and dependency.protocol in _UNPARSED_PROTOCOLS:
-            demotion = WorkerTrial(WorkerFault.DEMOTION, name)
+        lost_replies = _lost_reply_trials(name, own_calls)
+        trials += _trials_at(dependency, lost_replies)
+        left_out += list(filter(settings.selects, lost_replies))[_MAX_LOST_REPLY_CALLS:]
+        demotion = WorkerTrial(WorkerFault.DEMOTION, name)
+        if settings.selects(demotion) and dependency.protocol in _UNPARSED_PROTOCOLS:
             impossible.append(not_reached(demotion, NotReachedReason.UNREADABLE_PROTOCOL))
     trials.append(WorkerTrial(WorkerFault.KILL))
-    selected = [trial for trial in trials if trial.fault in settings.faults]
-    selected.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
-    return WorkerSchedule(tuple(selected), tuple(impossible))
+    trials.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
+    return WorkerSchedule(
+        trials=tuple(trial for trial in trials if settings.selects(trial) and trial not in left_out),
+        impossible=(*(not_reached(trial, NotReachedReason.TOO_MANY_CALLS) for trial in left_out), *impossible),
+        unselected=tuple(trial for trial in trials if not settings.selects(trial)),
+    )
 
 
 def not_reached(trial: WorkerTrial, reason: NotReachedReason) -> NotReached:
@@ -123,15 +128,15 @@ def not_reached(trial: WorkerTrial, reason: NotReachedReason) -> NotReached:
     return NotReached(reason, request=trial.name, dependency=trial.dependency)
 
 
-def _trials_at(dependency: Dependency, call_names: Sequence[str]) -> list[WorkerTrial]:
+def _trials_at(dependency: Dependency, lost_replies: Sequence[WorkerTrial]) -> list[WorkerTrial]:
     name = dependency.name
-    delivery_call = next((call for call in call_names if call in _DELIVERY_CALLS), "")
+    delivery_call = next((trial.call for trial in lost_replies if trial.call in _DELIVERY_CALLS), "")
     trials = [
         WorkerTrial(WorkerFault.RESTART, name),
         WorkerTrial(WorkerFault.PAUSE, name),
         # A busy worker may send no fetch during the pause, whereas an idle one always has one under way.
         WorkerTrial(WorkerFault.PAUSE, name, is_idle=True),
-        *(WorkerTrial(WorkerFault.LOST_REPLY, name, call) for call in call_names),
+        *lost_replies,
         WorkerTrial(WorkerFault.HALF_OPEN, name),
         WorkerTrial(WorkerFault.RESETS, name, delivery_call),
     ]
@@ -143,11 +148,21 @@ def _trials_at(dependency: Dependency, call_names: Sequence[str]) -> list[Worker
     return trials
 
 
-def _lost_reply_calls(calls: Iterable[Call]) -> list[str]:
-    """Return the names of the calls that should lose a reply, the most important first."""
-    counts = Counter((call.kind, call.name) for call in calls if call.kind in _LOST_REPLY_ORDER and _has_result(call))
-    ranked = sorted(counts, key=lambda key: (_LOST_REPLY_ORDER.index(key[0]), -counts[key], key[1]))
-    return list(dict.fromkeys(name for _, name in ranked))
+def _lost_reply_trials(dependency: str, calls: Iterable[Call]) -> list[WorkerTrial]:
+    """Return a trial for each kind of call that should lose a reply, the most important first."""
+    counts = Counter(
+        (_LOST_REPLY_ORDER.index(call.kind), call.name, _committed_statement(call))
+        for call in calls
+        if call.kind in _LOST_REPLY_ORDER and _has_result(call)
+    )
+    ranked = sorted(counts, key=lambda key: (key[0], -counts[key], key))
+    trials = (WorkerTrial(WorkerFault.LOST_REPLY, dependency, name, after=after) for _, name, after in ranked)
+    return list(dict.fromkeys(trials))
+
+
+def _committed_statement(call: Call) -> str:
+    """Return the statement before an SQL commit, which tells the commit of a fetch from that of an acknowledgment."""
+    return call.previous_name if call.kind is CallKind.COMMIT and call.protocol in _SQL_PROTOCOLS else ""
 
 
 def _has_result(call: Call) -> bool:
@@ -170,7 +185,7 @@ def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
         case WorkerFault.PAUSE:
             return (_fault(name, "blackhole", direction="both"),)
         case WorkerFault.LOST_REPLY:
-            return (_fault(name, "lose_reply", call={"name": trial.call, "count": 1}),)
+            return (lost_reply(trial, 1),)
         case WorkerFault.HALF_OPEN:
             return (_fault(name, "half_open"),)
         case WorkerFault.DEMOTION:
@@ -182,6 +197,14 @@ def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
             return (_fault(name, "reset_peer"),)
         case WorkerFault.KILL:
             return ()
+
+
+def lost_reply(trial: WorkerTrial, number: int) -> TrialFault:
+    """Return the fault that loses the reply to one of a trial's calls. The next such call has the number 1."""
+    predecessor = {"after": trial.after} if trial.after else {}
+    return _fault(
+        trial.dependency, "lose_reply", call={"name": trial.call, "number": number, "count": 1, **predecessor}
+    )
 
 
 def shutdown(dependency: str) -> TrialFault:

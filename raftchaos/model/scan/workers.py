@@ -27,7 +27,7 @@ class WorkerFault(StrEnum):
     RESETS = "resets"
     """The connections are reset many times, each time as soon as the worker is given jobs again."""
     KILL = "kill"
-    """All processes of the worker get SIGKILL, and the worker is started again."""
+    """All processes of the worker get SIGKILL while it does jobs, and the worker is started again."""
 
 
 class WorkerTrial(Record, frozen=True):
@@ -40,13 +40,24 @@ class WorkerTrial(Record, frozen=True):
     """The name of the call at which the fault strikes, or an empty string if it affects whole connections."""
     is_idle: bool = False
     """Whether the worker waits for jobs when the fault begins. Otherwise it has a backlog."""
+    after: Text = ""
+    """The name of the call that precedes `call` on its connection, or an empty string if any may."""
+
+    @property
+    def call_label(self) -> str:
+        """The call together with its predecessor, such as "COMMIT after UPDATE jobs"."""
+        return f"{self.call} after {self.after}" if self.after else self.call
 
     @property
     def name(self) -> str:
         """The name under which results list the trial, such as "lost-reply BLMOVE". It is unique for a dependency."""
         if self.fault is WorkerFault.LOST_REPLY:
-            return f"{self.fault} {self.call}"
+            return f"{self.fault} {self.call_label}"
         return f"{self.fault} while idle" if self.is_idle else self.fault.value
+
+    def matches(self, selector: str) -> bool:
+        """Return whether a text is the trial's kind of fault or its name, in any case."""
+        return selector.lower() in (self.fault.value, self.name.lower())
 
 
 class WorkerState(StrEnum):

@@ -21,7 +21,7 @@ _EVENTS: Final = {
     WorkerFault.RESTART: "a restart of {}",
     WorkerFault.PAUSE: "a pause of {}",
     WorkerFault.LOST_REPLY: "a lost reply from {}",
-    WorkerFault.HALF_OPEN: "its connections to {} go silent",
+    WorkerFault.HALF_OPEN: "the connections to {} go silent",
     WorkerFault.DEMOTION: "a demotion of {}",
     WorkerFault.RESETS: "many resets by {}",
     WorkerFault.KILL: "the worker is killed",
@@ -133,13 +133,13 @@ def _past_fault(result: WorkerTrialResult) -> str:
     match trial.fault:
         case WorkerFault.LOST_REPLY:
             replies = "a lost reply" if result.injections == 1 else f"{result.injections} lost replies"
-            return f"{replies} to {trial.call}"
+            return f"{replies} to {trial.call_label}"
         case WorkerFault.RESETS:
             return f"{count_of(result.injections, 'reset')} of the connections to {name}"
         case WorkerFault.HALF_OPEN:
             return f"the open connections to {name} went silent"
         case WorkerFault.KILL:
-            return "the busy worker was killed and started again"
+            return f"{count_of(result.injections, 'kill')} of the busy worker, which was then started again"
         case _:
             return f"{_EVENTS[trial.fault].format(name)} while the worker was {'idle' if trial.is_idle else 'busy'}"
 

@@ -103,6 +103,7 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
     report, (restart,) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
     assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis:restart"]
     assert restart.not_done == restart.done_later > 0
+    assert queue.errors.count("Found:") == 1
 
 
 def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queue) -> None:
@@ -124,6 +125,7 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
     [
         ("sh -c 'read id; echo no such queue >&2; exit 7'", [], "no such queue"),
         ("sh -c 'read id; echo Hello; cat'", [], "Hello"),
+        ("", ["--trial=lost-reply BRPOP"], "lost-reply BLMOVE"),
         ("true", ["--dry-run"], "--dry-run does not apply"),
     ],
 )

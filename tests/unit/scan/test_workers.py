@@ -85,8 +85,25 @@ def test_calls_beyond_the_limit_and_unused_dependencies_are_listed() -> None:
     assert not any(trial.dependency == "cache" for trial in schedule.trials)
 
 
+def test_a_trial_is_selected_by_its_kind_or_its_name_even_beyond_the_limit() -> None:
+    calls = [call(f"COMMAND{number:02}", CallKind.WRITE) for number in range(12)]
+    schedule = plan(*calls, settings=WorkerSettings(selection=("lost-reply command11", "pause")))
+    assert [trial.name for trial in schedule.trials] == ["pause", "pause while idle", "lost-reply COMMAND11"]
+    assert not schedule.impossible
+
+
+def test_the_commit_of_a_fetch_and_that_of_an_acknowledgment_each_lose_a_reply() -> None:
+    statements = ("DELETE jobs", "UPDATE jobs")
+    calls = [call("COMMIT", CallKind.COMMIT, CallProtocol.POSTGRESQL, previous_name=name) for name in statements]
+    trials = plan(*calls, settings=WorkerSettings(selection=("lost-reply",))).trials
+    assert [trial.name for trial in trials] == [f"lost-reply COMMIT after {name}" for name in statements]
+    fault = worker_trials.lost_reply(trials[1], 2)
+    assert fault.parameters == {"call": {"name": "COMMIT", "after": "UPDATE jobs", "number": 2, "count": 1}}
+    parse_trial_fault(fault)
+
+
 def test_the_resets_of_an_amqp_worker_strike_at_each_delivery() -> None:
-    settings = WorkerSettings(faults=frozenset({WorkerFault.RESETS}))
+    settings = WorkerSettings(selection=("resets",))
     (trial,) = plan(call("basic.deliver", CallKind.BLOCKING, CallProtocol.AMQP), settings=settings).trials
     (fault,) = worker_trials.trial_faults(trial, CallProtocol.AMQP)
     assert (fault.type, fault.parameters) == ("lose_reply", {"call": {"name": "basic.deliver"}})
