@@ -150,3 +150,17 @@ def test_an_example_ci_job_runs_unchanged(terminal: UserTerminal, service: str) 
     else:
         assert "<testsuite" in (terminal.folder / "chaos.xml").read_text()
     assert (terminal.folder / "chaos.html").exists()
+
+
+@pytest.mark.timeout(200)
+def test_the_example_scan_of_a_pull_request_fails_and_reports_why(terminal: UserTerminal) -> None:
+    workflow = yaml.safe_load((REPOSITORY_ROOT / "examples" / "ci" / "github-scan.yaml").read_text())
+    _, start_dependencies, scan, summarize = (
+        step["run"] for step in workflow["jobs"]["scan"]["steps"] if "run" in step
+    )
+    del terminal.environment["RAFTCHAOS_PEER"]  # The job names no peer, so the scan starts its own.
+    terminal.type(start_dependencies)
+    terminal.type(scan, seconds=180, code=1)
+    terminal.type(f"GITHUB_STEP_SUMMARY=summary.md\n{summarize}")
+    assert "POST /orders" in (terminal.folder / "summary.md").read_text()
+    assert "<failure" in (terminal.folder / "scan.xml").read_text()
