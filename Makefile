@@ -2,7 +2,12 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
+# Two files record what is installed: raftchaos with its dependencies, and all tools for development.
+INSTALLED := $(VENV)/.installed
 READY := $(VENV)/.ready
+# uv installs much faster than pip. Pass UV= to use pip although uv is there.
+UV ?= $(shell command -v uv 2> /dev/null)
+INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet --constraint requirements.lock
 PYTEST := $(BIN)/python -m pytest
 IMAGE := dist/raftchaos-image.tar
 
@@ -11,11 +16,12 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test test-system applications applications-scan applications-ci verdicts weak-spots scans test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-system applications applications-scan applications-ci verdicts weak-spots scans test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
 	@echo "make test         run unit tests, simulations and a smoke test of real peers (about seven minutes on two cores)"
+	@echo "make coverage     run the same tests, and report their line coverage in build/coverage"
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
 	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (under half an hour)"
@@ -38,15 +44,22 @@ help:
 	@echo "make torture      subject five peers in separate network namespaces to random failures: MINUTES=10 SEED=n (as root)"
 	@echo "make soak         run 10,000 simulated clusters, 100,000 generated documents and repeated kills (hours; not in CI)"
 
-$(READY): setup.cfg pyproject.toml requirements.lock
+$(BIN)/python:
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else f"found Python {sys.version.split()[0]}, raftchaos needs 3.11 or newer: make PYTHON=python3.12 ...")'
-	@# Keep an existing environment: creating it again with another Python would mix the two versions.
-	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade pip setuptools wheel
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock --editable '.[dev,docs]'
-	@touch $(READY)
+	@# An environment without pip remains if this fails, and would count as complete next time.
+	$(if $(UV),$(UV) venv --quiet --seed --python $(PYTHON),$(PYTHON) -m venv) $(VENV) || { rm -f $@; exit 1; }
 
-demo: $(READY)
+# The demo imports a small part of scipy and pandas, so compiling all of their modules would take longer than it saves.
+$(INSTALLED): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
+	$(INSTALL) --no-compile --editable .
+	@touch $@
+
+$(READY): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
+	$(INSTALL) --upgrade pip setuptools wheel
+	$(INSTALL) --editable '.[dev,docs]'
+	@touch $(INSTALLED) $@
+
+demo: $(INSTALLED)
 	$(BIN)/raftchaos demo
 
 docs: $(READY)
@@ -56,6 +69,9 @@ docs: $(READY)
 # Many tests wait for a process or a timer, so it takes four workers to keep two cores busy.
 test: $(READY)
 	$(PYTEST) -q -n 4 --dist worksteal tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
+
+coverage: $(READY)
+	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test
 
 # Three workers run the busy tests, and a fourth runs those that mostly wait (tests/system/conftest.py). `test-pods` and
 # `test-vm` are separate targets, because Kubernetes needs the whole machine and the emulator needs a whole CPU.
@@ -172,7 +188,7 @@ console:
 	cd raftchaos/console/source && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 
 console-png: $(READY)
-	$(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint requirements.lock pillow
+	$(INSTALL) pillow
 	$(BIN)/python -m tests.system.console.pictures
 
 lock: $(READY)

@@ -1,0 +1,39 @@
+# Builds and tests the wheel, the source archive and the image for a tag, and attaches them to a draft release.
+name: release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    container:
+      image: debian:12
+      # The image is tested in containerd.
+      options: --privileged --init
+    steps:
+      - run: apt-get update -q && apt-get install -qy git ca-certificates
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/debian
+      - run: make release
+      - uses: actions/upload-artifact@v4
+        with:
+          name: dist
+          path: dist
+
+  draft:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: dist
+          path: dist
+      - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --repo "$GITHUB_REPOSITORY"
+        env:
+          GH_TOKEN: ${{ github.token }}

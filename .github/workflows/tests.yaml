@@ -1,0 +1,76 @@
+# Every step calls a make target, so a failure can be reproduced with the same command on a laptop.
+name: tests
+on:
+  pull_request:
+  push:
+    branches: [main]
+permissions:
+  contents: read
+concurrency:
+  group: tests-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  lint:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - run: make lint docs
+
+  unit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.12", "3.13"]
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: astral-sh/setup-uv@v6
+      - run: make coverage
+      - uses: actions/upload-artifact@v4
+        with:
+          name: coverage-${{ matrix.python }}
+          path: build/coverage
+
+  system:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: debian:12
+      # The tests create network namespaces and mounts, and orphaned processes need an init process that reaps them.
+      options: --privileged --init
+    env:
+      RAFTCHAOS_REQUIRE_ALL: "1"
+    steps:
+      # Without git, the checkout would be a plain copy of the files, which the tests of the repository cannot use.
+      - run: apt-get update -q && apt-get install -qy git ca-certificates
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/debian
+      - run: make applications-ci
+      - run: make test-system
+
+  kubernetes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      RAFTCHAOS_TEST_KUBECONFIG: ${{ github.workspace }}/kind.yaml
+      RAFTCHAOS_TEST_IMPORT_IMAGE: kind load image-archive
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: helm/kind-action@v1
+        with:
+          cluster_name: kind
+          node_image: kindest/node:v1.34.0
+          kubeconfig: kind.yaml
+      - run: sudo apt-get update -q && sudo apt-get install -qy nftables conntrack busybox-static prometheus
+      # The environment is installed first. Otherwise make would find the image older, and build it from Debian's packages.
+      - run: make .venv/.ready
+      - run: docker build -f deploy/Dockerfile -t raftchaos . && mkdir -p dist && docker save raftchaos -o dist/raftchaos-image.tar
+      - run: sudo --preserve-env env "PATH=$PATH" make test-pods
