@@ -1,4 +1,4 @@
-"""The error that ends the counting of jobs."""
+"""The errors that end the counting of jobs."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import JobLedgerFailure
 
 
-class JobLedgerError(RaftchaosError):
-    """The producer or the source of completions does not work, so nothing can be said about the workers."""
+class JobsNotCounted(RaftchaosError):
+    """Jobs cannot be counted, so nothing can be said about the workers.
+
+    This class owns the error code, because an error that is rebuilt from its code has only a message.
+    """
 
     spec = ErrorSpec(
         "job-ledger",
@@ -17,6 +20,10 @@ class JobLedgerError(RaftchaosError):
         False,
         "the producer must keep running and answer each line with `ok` or `error ...`, and each job must record its ID",
     )
+
+
+class JobLedgerError(JobsNotCounted):
+    """The producer or the source of completions does not work, for the reason in `failure`."""
 
     def __init__(self, failure: JobLedgerFailure) -> None:
         super().__init__(describe_failure(failure))

@@ -8,8 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos.core.scan.worker_trials import MIN_BACKLOG, WorkerSpeed
-from raftchaos.errors import RaftchaosError
-from raftchaos.jobs.errors import JobLedgerError
+from raftchaos.jobs.errors import JobLedgerError, JobsNotCounted
 from raftchaos.jobs.tracker import JobTracker
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import CompletionsUnreadable
@@ -26,10 +25,8 @@ _BATCH_GROWTH: Final = 3
 _LATENCY_SAMPLES: Final = 2
 
 
-class JobsRefused(RaftchaosError):
+class JobsRefused(JobsNotCounted):
     """The producer keeps reporting errors, although no fault is in its way."""
-
-    spec = JobLedgerError.spec
 
 
 class WorkerDown(Exception):
