@@ -165,7 +165,8 @@ PROTOCOLS = {
         {
             "query": repeated(UPSTREAM, HUGE.to_bytes(3, "little") + b"\0\3insert into t values ('"),
             "reply": repeated(DOWNSTREAM, HUGE.to_bytes(3, "little") + b"\1", after=MYSQL_SELECT),
-            "long queries": exchanges(lambda name: mysql_packet(0, b"\3select " + name), mysql_packet(1, MYSQL_OK)),
+            # The server also answers the statements, three at most, that the read-only fault adds before a query.
+            "long queries": exchanges(lambda name: mysql_packet(0, b"\3select " + name), 4 * mysql_packet(1, MYSQL_OK)),
         },
     ),
     "kafka": Protocol(

@@ -298,8 +298,9 @@ def test_a_stream_that_is_not_http_is_counted_and_left_alone() -> None:
     counters = {
         b"\x16\x03\x01\x02\x00\x01": "unread_tls",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": "skipped_http2",
-        b"PING\r\n": "skipped_not_http",
-        b"GET key\r\n": "skipped_not_http",
+        b"PING\r\n": "skipped_redis",  # This is an inline command.
+        b"GET key\r\n": "skipped_redis",
+        b"EHLO shop.example\r\n": "skipped_not_http",
     }
     for first, counter in counters.items():
         error = always_503()
