@@ -1,0 +1,241 @@
+"""Scan the workers of examples/workers, and check what docs/how-to/job-queues.md says about them.
+
+Each case is scanned with the queue's default settings, which must leave jobs undone, and with the tuned ones, which
+must pass if there is a fix. The counts of each scan must equal those of the files that the producer and the jobs
+have written. The exit code is 0 if all of that holds, and 1 otherwise.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+import yaml
+
+from raftchaos.model.api.scan_report import ScanReport
+from raftchaos.model.scan.workers import ScannedWorker
+from raftchaos.model.state.statuses import Verdict
+from tests.applications import dependencies
+from tests.applications.installation import install_from_npm, install_from_pypi
+from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, free_port, interrupted
+from tests.support.paths import REPOSITORY_ROOT
+from tests.support.services.rabbitmq import rabbitmq
+
+_EXAMPLES = REPOSITORY_ROOT / "examples" / "workers"
+_RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
+_RABBITMQ = "rabbitmq"
+_EXIT_CODES_WITH_REPORT = (0, 1, 4)
+_SCAN_TIMEOUT_SECONDS = 1500.0
+
+
+@dataclass(frozen=True)
+class Queue:
+    """An example, and its shell commands. They find the server in `$QUEUE_URL`."""
+
+    server: str
+    producer: str
+    worker: str
+    setup: str = ""
+    tuned_worker_options: str = ""
+
+
+_PROCRASTINATE = "python -m procrastinate --app procrastinate_jobs.app"
+QUEUES = {
+    "bullmq": Queue(dependencies.REDIS, "node bullmq_jobs.js", "node bullmq_jobs.js worker"),
+    "celery": Queue(dependencies.REDIS, "python celery_jobs.py", "celery -A celery_jobs worker --concurrency 2"),
+    "dramatiq": Queue(dependencies.REDIS, "python dramatiq_jobs.py", "dramatiq dramatiq_jobs --processes 1"),
+    "procrastinate": Queue(
+        dependencies.POSTGRESQL,
+        "python procrastinate_jobs.py",
+        f"{_PROCRASTINATE} worker",
+        setup=f"{_PROCRASTINATE} schema --apply",
+    ),
+    "rabbitmq": Queue(_RABBITMQ, "python rabbitmq_jobs.py", "python rabbitmq_jobs.py worker"),
+    "rq": Queue(
+        dependencies.REDIS,
+        "python rq_jobs.py",
+        "rq worker --url $QUEUE_URL",
+        tuned_worker_options="--maintenance-interval 5 --worker-ttl 20 --job-monitoring-interval 5",
+    ),
+}
+
+
+@dataclass(frozen=True)
+class Case:
+    """Trials after which a queue with its default settings leaves jobs undone."""
+
+    queue: str
+    trials: tuple[str, ...]
+    has_fix: bool = True
+    tuned_recovery_seconds: int = 30
+
+
+CASES = (
+    Case("rq", ("lost-reply BLMOVE", "kill"), tuned_recovery_seconds=120),
+    Case("dramatiq", ("pause while idle", "lost-reply EVALSHA", "kill")),
+    Case("celery", ("restart", "kill")),
+    Case("celery", ("lost-reply BRPOP",), has_fix=False),
+    Case("bullmq", ("lost-reply EVALSHA",)),
+    Case("rabbitmq", ("resets",)),
+    Case("procrastinate", ("kill",)),
+)
+"""The rows of the page's table, the slowest first."""
+
+
+class JobCounts(NamedTuple):
+    """The jobs of a whole scan."""
+
+    enqueued: int
+    not_done: int
+    done_twice: int
+
+
+class Outcome(NamedTuple):
+    """A scan's report, and the counts that the files give."""
+
+    report: ScanReport
+    output: str
+    counted: JobCounts
+
+
+def reported_counts(worker: ScannedWorker) -> JobCounts:
+    """Return the counts at the end of a scan, according to its report."""
+    return JobCounts(
+        enqueued=worker.baseline_jobs + sum(trial.enqueued for trial in worker.trials),
+        not_done=sum(trial.not_done - trial.done_later for trial in worker.trials),
+        done_twice=sum(trial.done_twice for trial in worker.trials),
+    )
+
+
+def _count_lines(folder: Path) -> JobCounts:
+    enqueued = (folder / "enqueued.log").read_text().split()
+    completions = Counter((folder / "done.log").read_text().split())
+    return JobCounts(
+        enqueued=len(enqueued),
+        not_done=sum(completions[job_id] == 0 for job_id in enqueued),
+        done_twice=sum(completions[job_id] > 1 for job_id in enqueued),
+    )
+
+
+@contextlib.contextmanager
+def _scratch_processes() -> Iterator[ProcessGroup]:
+    with tempfile.TemporaryDirectory(prefix="raftchaos-job-queues-") as name, ProcessGroup(Path(name)) as processes:
+        shutil.copytree(_EXAMPLES, name, dirs_exist_ok=True, ignore=shutil.ignore_patterns("node_modules", ".*"))
+        processes.folder.chmod(0o711)  # PostgreSQL may run as another user.
+        yield processes
+
+
+def _start_server(server: str, processes: ProcessGroup) -> str:
+    """Start a server, and return its URL."""
+    if server == _RABBITMQ:
+        return processes.enter_context(rabbitmq(processes.folder)).url
+    port = dependencies.STARTERS[server](processes)
+    return f"redis://127.0.0.1:{port}" if server == dependencies.REDIS else dependencies.database_url(port)
+
+
+def _start_peer(processes: ProcessGroup, environment: dict[str, str]) -> str:
+    """Start a peer, and return its address."""
+    address = f"127.0.0.1:{free_port()}"
+    settings = {"listen": address, "raft-listen": f"127.0.0.1:{free_port()}", "data-dir": f"{processes.folder}/peer"}
+    (processes.folder / "peer.yaml").write_text(yaml.safe_dump(settings))
+    processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], environment)
+    processes.run([_RAFTCHAOS, "status", "--wait", "--peer", address], environment)
+    return address
+
+
+def scan(queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
+    """Scan an example that has a server and a peer of its own. Raise `SuiteError` if that gives no report."""
+    with _scratch_processes() as processes:
+        folder = processes.folder
+        url = _start_server(queue.server, processes)
+        # The home folder is private, so that the user's own logins and settings have no effect.
+        environment = dict.fromkeys(("HOME", "XDG_CONFIG_HOME", "XDG_STATE_HOME", "XDG_RUNTIME_DIR"), str(folder))
+        environment["PATH"] = f"{install_from_pypi('job-queues')}{os.pathsep}{os.environ['PATH']}"
+        environment["NODE_PATH"] = str(install_from_npm("bullmq"))
+        environment["QUEUE_URL"] = url
+        environment["TUNED"] = "1" if is_tuned else ""
+        if queue.setup:
+            processes.run(shlex.split(queue.setup), environment)
+        peer = _start_peer(processes, environment)
+        producer = shlex.join(["sh", "-c", f"tee enqueued.log | {queue.producer}"])
+        worker = shlex.split(queue.worker.replace("$QUEUE_URL", url))
+        if is_tuned:
+            worker += shlex.split(queue.tuned_worker_options)
+        command = [_RAFTCHAOS, "scan", "--peer", peer, "--report", "scan.json", "--enqueue", producer]
+        output = processes.run(
+            [*command, "--done", "done.log", *options, "--", *worker],
+            environment,
+            timeout=_SCAN_TIMEOUT_SECONDS,
+            exit_codes=_EXIT_CODES_WITH_REPORT,
+        )
+        output = (folder / "command.err").read_text() + output
+        if not (folder / "scan.json").exists():
+            raise SuiteError(f"The scan wrote no report:\n{output}")
+        report = msgspec.json.decode((folder / "scan.json").read_bytes(), type=ScanReport)
+        return Outcome(report, output, _count_lines(folder))
+
+
+def check(case: Case, *, is_tuned: bool) -> bool:
+    """Scan a case, print what happened, and return whether that is what the page says."""
+    options = [f"--trial={trial}" for trial in case.trials]
+    if is_tuned:
+        options.append(f"--recover-within={case.tuned_recovery_seconds}s")
+    title = f"{case.queue}, {'tuned' if is_tuned else 'default'} settings"
+    try:
+        outcome = scan(QUEUES[case.queue], options, is_tuned=is_tuned)
+    except SuiteError as error:
+        print(f"WRONG {title}: {error}", flush=True)
+        return False
+    worker = outcome.report.result.worker
+    assert worker is not None, "the scan is that of a worker"
+    if is_tuned and case.has_fix:
+        is_expected = outcome.report.verdict is Verdict.PASSED
+    else:
+        is_expected = {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
+    reported = reported_counts(worker)
+    is_right = is_expected and reported == outcome.counted
+    lines = [f"{'ok' if is_right else 'WRONG'} {title}"]
+    lines += [f"  {result.trial.name}: {result.not_done} of {result.enqueued} not done" for result in worker.trials]
+    lines += [f"  reported: {reported}", f"  counted:  {outcome.counted}"]
+    if not is_right:
+        lines.append(outcome.output)
+    print("\n".join(lines), flush=True)
+    return is_right
+
+
+def main() -> int:
+    """Check the cases of the selected queues, and return the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m tests.applications.job_queues", description=__doc__)
+    parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(QUEUES)}")
+    parser.add_argument("--jobs", type=int, default=4, help="number of scans that run at once")
+    arguments = parser.parse_args()
+    if unknown_names := set(arguments.names) - set(QUEUES):
+        parser.error(f"there is no queue {', '.join(sorted(unknown_names))}")
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda *_: interrupted.set())
+    cases = [case for case in CASES if case.queue in (arguments.names or QUEUES)]
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        checks = [pool.submit(check, case, is_tuned=is_tuned) for case in cases for is_tuned in (True, False)]
+        try:
+            right_count = sum(future.result() for future in checks)
+        except Interrupted:
+            return 1
+    print(f"{right_count} of {len(checks)} scans agree with docs/how-to/job-queues.md and with the files.")
+    return 0 if right_count == len(checks) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
