@@ -117,7 +117,7 @@ def test_a_service_that_bypasses_its_proxy_is_reported_before_the_first_fault(la
             last_line = laptop.type(f"{RUN} --wait 2>&1", code=4).splitlines()[-1]
         assert f"point your service at {proxy['listen']} instead of" in last_line
         laptop.type(f"kill {find_peer_pid(laptop.settings['listen'])}")
-        log = laptop.folder / "state" / "raftchaos" / "shop" / "peer.log"
+        (log,) = (laptop.folder / "state" / "raftchaos").glob("shop@*/peer.log")
         wait_until(lambda: "shop has ended" in log.read_text(), 30, "the peer has ended")
         assert f"point your service at {proxy['upstream']} again" in log.read_text()
 
