@@ -136,11 +136,13 @@ def mariadb(folder: Path, *extra_options: str) -> Iterator[int]:
     port = free_port()
     data = folder / "mariadb"
     user = f"--user={getpass.getuser()}"
+    own_temporary_folder = f"--tmpdir={folder}"  # A starting server deletes the temporary tables that it finds there.
     install_command = [
         "mariadb-install-db",
         "--no-defaults",
         f"--datadir={data}",
         user,
+        own_temporary_folder,
         "--auth-root-authentication-method=normal",
     ]
     if shutil.which(install_command[0]) is None:
@@ -149,6 +151,7 @@ def mariadb(folder: Path, *extra_options: str) -> Iterator[int]:
     options = [
         f"--datadir={data}",
         user,
+        own_temporary_folder,
         f"--port={port}",
         "--bind-address=127.0.0.1",
         f"--socket={folder}/mariadb.sock",

@@ -44,6 +44,7 @@ STRONG_PARAMETERS: dict[str, dict[str, Any]] = {
     "http_modify": {"setHeaders": {"X-New": "1"}, "keepBytes": 5},
     "rate_limit": {"requestsPerSecond": 0.001, "burst": 1},
     "mongodb_error": {"error": "write_concern_timeout"},
+    "mysql_error": {"error": "too_many_connections"},
     "postgresql_error": {"error": "cannot_connect_now"},
 }
 """Parameters that every client notices at once, for faults whose example parameters are too weak."""
@@ -70,8 +71,9 @@ GRPC_RESPONSE = (
 )
 REDIS_EXCHANGE = (b"*2\r\n$4\r\nINCR\r\n$1\r\na\r\n", b":1\r\n")
 POSTGRESQL_EXCHANGE = (b"\0\0\0\x13\0\3\0\0user\0shop\0\0", b"Z\0\0\0\5I")
-GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(54)
-MYSQL_EXCHANGE = (b"\6\0\0\1" + bytes(6) + b"\7\0\0\0\3insert", b"\7\0\0\1" + bytes(7))
+PROTOCOL_41 = b"\0\2"  # The only capability of the MySQL server and of its client.
+GREETING = b"\x48\0\0\0\x0a10.11.19-MariaDB\0" + bytes(13) + PROTOCOL_41 + bytes(39)
+MYSQL_EXCHANGE = (b"\x26\0\0\1" + PROTOCOL_41 + bytes(30) + b"shop\0\0", b"\7\0\0\2" + bytes(7))
 KAFKA_EXCHANGE = (kafka_wire.request("Produce", 9), kafka_wire.answer("Produce", 9))
 MONGODB_EXCHANGE = (mongodb_wire.message({"insert": "orders"}), mongodb_wire.reply({"ok": 1.0, "n": 1}))
 AMQP_OPENING_DATA = [data for _, data in amqp_wire.opening()]
