@@ -50,7 +50,10 @@ _ALLOWED_QUERIES: Final = {
 
 
 class StoreUrl(NamedTuple):
-    """The validated parts of a data store's URL, percent-decoded. No part contains a control character."""
+    """The validated parts of a data store's URL, percent-decoded.
+
+    No part contains a control character, except that the password may contain tabs.
+    """
 
     protocol: str
     """The store's protocol: "redis", "postgresql" or "kafka"."""
@@ -77,7 +80,8 @@ def parse_store_url(url: str) -> StoreUrl | None:
         return None
     host = parts.hostname or ""
     user, password, name = map(unquote, (parts.username or "", parts.password or "", parts.path[1:]))
-    if not re.fullmatch(_PATH_PATTERNS[scheme], parts.path) or _CONTROL_CHARACTER.search(host + user + password + name):
+    checked_text = host + user + password.replace("\t", "") + name  # Servers accept a tab in a password.
+    if not re.fullmatch(_PATH_PATTERNS[scheme], parts.path) or _CONTROL_CHARACTER.search(checked_text):
         return None
     return StoreUrl(protocol, scheme, host, parts.port, user, password, name, parts.query)
 

@@ -166,7 +166,7 @@ def mysql(folder: Path, programs: Path) -> Iterator[int]:
     """Run a MySQL server from the folder `programs`, and yield its port. Its root user needs no password."""
     port = free_port()
     command = [str(programs / "mysqld"), "--no-defaults", f"--user={getpass.getuser()}", f"--datadir={folder}/mysql"]
-    command += ["--innodb-redo-log-capacity=8M", "--innodb-flush-method=nosync", "--skip-log-bin"]
+    command += ["--innodb-redo-log-capacity=8M", "--innodb-flush-method=nosync", "--skip-log-bin", f"--tmpdir={folder}"]
     subprocess.run([*command, "--initialize-insecure"], check=True, capture_output=True)
     options = [f"--port={port}", "--bind-address=127.0.0.1", f"--socket={folder}/mysql.sock", "--mysqlx=0"]
     with running_server(folder, port, *command, *options, "--performance-schema=0"):
