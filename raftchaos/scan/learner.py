@@ -8,7 +8,6 @@ from typing import Final
 
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.learning import Background, RequestTraits, Sample, has_enough_samples, learn_profile
-from raftchaos.model.scan.calls import Call
 from raftchaos.model.scan.progress import LearningStarted, ScanEvent
 from raftchaos.scan.ports import ScanRequest
 from raftchaos.scan.sends import Sends
@@ -19,6 +18,9 @@ _IDLE_SECONDS: Final = 0.5
 _MAX_IDLE_SECONDS: Final = 5.0
 _IDLE_FACTOR: Final = 2.0
 """For a slow request, the idle service is watched this many times as long as one send takes."""
+_IDLE_SLICE_SECONDS: Final = 0.05
+_MAX_COUNTED_SLICE_SECONDS: Final = 1.5 * _IDLE_SLICE_SECONDS
+"""The time by which a slice exceeds this is attributed to a pause of the machine."""
 _LINGER_SECONDS: Final = 0.06
 """How long after a response further calls are awaited, such as one that saves the session."""
 
@@ -48,7 +50,7 @@ async def learn(
         default=0.0,
     )
     idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
-    knowledge.background = Background(await _watch(tracer, now(), idle_seconds), idle_seconds)
+    knowledge.background = await _watch_idle_service(tracer, idle_seconds)
     knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
     for traits, samples in samples_by_traits.items():
         knowledge.profiles[traits.name] = learn_profile(traits, samples, knowledge.background)
@@ -61,10 +63,21 @@ async def _sample(request: ScanRequest, timeout: float, tracer: Tracer) -> Sampl
         send = sends.start(request, timeout)
         await sends.wait([send], math.inf)
     response = send.response()
-    calls = await _watch(tracer, send.sent_at, _LINGER_SECONDS)
+    await tracer.watch(_LINGER_SECONDS)
+    calls = tuple(tracer.calls_since(send.sent_at))
     return Sample(response.outcome, send.sent_at, send.sent_at + response.seconds, now(), calls)
 
 
-async def _watch(tracer: Tracer, since: float, seconds: float) -> tuple[Call, ...]:
-    await tracer.watch(seconds)
-    return tuple(tracer.calls_since(since))
+async def _watch_idle_service(tracer: Tracer, seconds: float) -> Background:
+    """Record the background traffic in short slices, so that a pause of the machine uses up at most one of them.
+
+    A poller stands still during such a pause. Its rate would appear too low, and its calls would be taken for those
+    of a request.
+    """
+    started_at = now()
+    watched_seconds = 0.0
+    while watched_seconds < seconds:
+        slice_started_at = now()
+        await tracer.watch(_IDLE_SLICE_SECONDS)
+        watched_seconds += min(now() - slice_started_at, _MAX_COUNTED_SLICE_SECONDS)
+    return Background(tuple(tracer.calls_since(started_at)), watched_seconds)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import itertools
 import socket
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand
+from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.settings import ScanSettings
 from raftchaos.http_client import http_session
 from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
@@ -24,12 +26,22 @@ from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, Pass
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.validation.trial_faults import parse_trial_fault
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan.learner import learn
 from raftchaos.scan.runner import Scanner
+from raftchaos.scan.tracer import Tracer
 from tests.support.services.ok_service import ok_service
 
 RUN = "s/1/0/n1/1#0"
 SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
 CLIENT_TIMEOUT_SECONDS = 0.2
+TIMEOUT_SLICES = 8
+
+
+async def wait_for_task(task: asyncio.Task[bool], timeout: float | None) -> None:
+    """Wait for a task in slices of the timeout, so that a pause of this process does not make a healthy call fail."""
+    for _ in range(TIMEOUT_SLICES):
+        if not task.done():
+            await asyncio.wait([task], timeout=None if timeout is None else timeout / TIMEOUT_SLICES)
 
 
 class Dependencies:
@@ -57,9 +69,15 @@ class Dependencies:
 
     async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
         """Call a dependency once, and return whether that succeeded."""
-        with contextlib.suppress(aiohttp.ClientError, TimeoutError):
-            url = f"http://{self._addresses[name]}/items{query}"
-            async with asyncio.timeout(timeout), self._client.post(url) as response:
+        async with asyncio.TaskGroup() as tasks:
+            call = tasks.create_task(self._post(f"http://{self._addresses[name]}/items{query}"))
+            await wait_for_task(call, timeout)
+            call.cancel()
+        return not call.cancelled() and call.result()
+
+    async def _post(self, url: str) -> bool:
+        with contextlib.suppress(aiohttp.ClientError):
+            async with self._client.post(url) as response:
                 return response.ok
         return False
 
@@ -179,6 +197,32 @@ async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(depe
     assert (CheckName.WRONG_STATUS, NotReachedReason.NOT_REPRODUCED) in not_reached
 
 
+async def test_a_pause_of_the_machine_does_not_hide_a_poller(dependencies: Dependencies) -> None:
+    last_send_at = SystemClock.boot()
+
+    async def cart() -> int:
+        nonlocal last_send_at
+        last_send_at = SystemClock.boot()
+        return 200
+
+    async def poll() -> None:
+        has_paused = False
+        while True:
+            await asyncio.sleep(0.02)
+            if not has_paused and SystemClock.boot() - last_send_at > 0.08:  # The idle period has just begun.
+                has_paused = True
+                time.sleep(0.6)  # noqa: ASYNC251 - The scan, the service and the proxies must all stand still.
+            await dependencies.call("a", query="?poll")
+
+    knowledge = Knowledge(SETTINGS)
+    async with asyncio.TaskGroup() as tasks:
+        poller = tasks.create_task(poll())
+        await learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None)
+        poller.cancel()
+
+    assert len(knowledge.background.calls) > 3
+
+
 async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
     connection = asyncio.Lock()
 
@@ -190,7 +234,7 @@ async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(depe
 
         async def cart() -> int:
             call = calls.create_task(call_on_single_connection())
-            await asyncio.wait([call], timeout=0.4)
+            await wait_for_task(call, 0.4)
             return 200 if call.done() and call.result() else 503
 
         settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
