@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -23,6 +24,8 @@ _MAX_COUNTED_SLICE_SECONDS: Final = 1.5 * _IDLE_SLICE_SECONDS
 """The time by which a slice exceeds this is attributed to a pause of the machine."""
 _LINGER_SECONDS: Final = 0.06
 """How long after a response further calls are awaited, such as one that saves the session."""
+_MAX_JITTER_SECONDS: Final = 0.06
+"""The longest random pause before a send. At a steady pace, each send could coincide with a call of a poller."""
 
 
 async def learn(
@@ -57,6 +60,7 @@ async def learn(
 
 
 async def _sample(request: ScanRequest, timeout: float, tracer: Tracer) -> Sample:
+    await tracer.watch(random.uniform(0.0, _MAX_JITTER_SECONDS))
     await tracer.refresh()
     tracer.forget()
     async with Sends(tracer) as sends:
