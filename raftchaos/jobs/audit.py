@@ -98,6 +98,9 @@ class JobAudit:
         accepts_jobs_again = "accepted" in later_replies()
         if accepts_jobs_again:
             await asyncio.sleep(_FURTHER_JOBS_SECONDS)
+            # One accepted job proves little: a producer may lose its connection just after it, and never reconnect.
+            await self._wait(lambda: self._was_last_job_accepted() or tracker.producer_failure is not None, deadline)
+            accepts_jobs_again = self._was_last_job_accepted()
         # A job that still awaits its reply could be accepted at the last moment, with no time left to be done.
         numbers = range(1, ledger.last_number + (1 if tracker.unanswered_seconds is None else 0))
         latest_jobs_deadline = max(deadline, tracker.now() + self._timeout_seconds)
@@ -125,6 +128,10 @@ class JobAudit:
             lasting_refusal=None if accepts_jobs_again or failure else tracker.last_refusal,
             failure=failure,
         )
+
+    def _was_last_job_accepted(self) -> bool:
+        """Return whether the producer's latest reply was an acceptance."""
+        return next((job.reply for job in reversed(self._ledger.jobs()) if job.reply), None) == "accepted"
 
     async def _wait_for_pending_reply(self) -> None:
         """Wait until the producer has answered its current job, has failed, or counts as hung."""

@@ -110,7 +110,7 @@ class JobFindings(Record, frozen=True):
     drain_seconds: Finite | None
     """The time from the end of the faults until all jobs from before then were done. None if any job is not done."""
     lasting_refusal: JobRefused | None = None
-    """The producer's last error, if the queue has refused every job since the faults."""
+    """The producer's last error, if the queue still refused jobs when the time for the recovery was over."""
     failure: JobLedgerFailure | None = None
     """Why the findings are incomplete, if they are."""
 

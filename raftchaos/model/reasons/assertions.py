@@ -319,7 +319,7 @@ class JobsCounted(BaseReason, frozen=True):
 
 
 class JobsStillRefused(BaseReason, frozen=True):
-    """The queue has refused every job since the faults, as it does if the producer does not reconnect."""
+    """The queue still refuses jobs after the faults, as it does if the producer does not reconnect."""
 
     load: str
     waited_seconds: float

@@ -15,7 +15,7 @@ def describe_jobs(reason: assertions.JobReason, load: str) -> str:
             return _counted_jobs(reason, load)
         case assertions.JobsStillRefused(_, waited_seconds, refusal):
             return (
-                f"no job of {load} was accepted in the {waited_seconds:.0f} s after the faults: "
+                f"jobs of {load} were still refused {waited_seconds:.0f} s after the faults: "
                 f"{describe_failure(refusal)}"
             )
         case assertions.JobsNotCounted(_, failure):

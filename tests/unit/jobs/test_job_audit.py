@@ -26,6 +26,7 @@ from raftchaos.probes.write_audit.jobs import JobRecorder
 PRODUCER = """#!/bin/sh
 while read id; do
   if [ -e hang ]; then read id; exit; fi
+  if [ -e refuse ]; then echo error not connected; continue; fi
   if [ -e postpone ]; then echo $id >>waiting; else echo $id >>done; fi
   echo ok
 done
@@ -118,6 +119,18 @@ async def test_a_producer_that_hangs_after_one_job_does_not_pass(node: Node, tmp
     await node.recorder.write()
 
     assert isinstance((await node.findings()).failure, ProducerUnresponsive)
+
+
+async def test_a_producer_that_accepts_one_job_and_then_refuses_does_not_pass(
+    node: Node, tmp_path: Path, skip_time: Callable[[float], None]
+) -> None:
+    node.end_faults()
+    await node.recorder.write()
+    (tmp_path / "refuse").touch()
+    await node.recorder.write()
+    skip_time(601)
+
+    assert evaluate_jobs("mail", [await node.findings()], allows_doubled=False).held is False
 
 
 async def test_a_file_that_is_trimmed_does_not_prove_that_a_job_was_repeated(node: Node, tmp_path: Path) -> None:

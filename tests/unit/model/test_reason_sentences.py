@@ -303,7 +303,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         assertions.JobsStillRefused("mail", 60.0, JobRefused("error: closed")),
-        "no job of 'mail' was accepted in the 60 s after the faults: the producer answered \"error: closed\"",
+        "jobs of 'mail' were still refused 60 s after the faults: the producer answered \"error: closed\"",
     ),
     (
         assertions.JobsNotCounted("mail"),
