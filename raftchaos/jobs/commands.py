@@ -51,6 +51,25 @@ def plugin_command(plugin_dir: Path | None, argv: Sequence[str]) -> Command:
     )
 
 
+class StderrTail:
+    """Reads a command's standard error until it ends or `reader` is canceled, and keeps only the last bytes."""
+
+    def __init__(self, stream: asyncio.StreamReader) -> None:
+        self._tail = bytearray()
+        self.reader = asyncio.create_task(self._read(stream))
+
+    @property
+    def last_line(self) -> str:
+        """The last line so far, which in most languages names an uncaught exception, or an empty string."""
+        lines = self._tail.decode(errors="replace").strip().splitlines()
+        return lines[-1].strip() if lines else ""
+
+    async def _read(self, stream: asyncio.StreamReader) -> None:
+        while data := await stream.read(_MAX_STDERR_BYTES):
+            self._tail += data
+            del self._tail[:-_MAX_STDERR_BYTES]
+
+
 class RunningCommand:
     """A command that runs in its own process group, with pipes for its standard streams. Call `stop` in any case."""
 
@@ -62,8 +81,7 @@ class RunningCommand:
         self.stdin = process.stdin
         self.stdout = process.stdout
         self._is_killed = False
-        self._stderr_tail = bytearray()
-        self._stderr_reader = asyncio.create_task(self._read_stderr(process.stderr))
+        self._stderr = StderrTail(process.stderr)
 
     @classmethod
     async def start(cls, command: Command) -> RunningCommand:
@@ -87,16 +105,15 @@ class RunningCommand:
 
     @property
     def last_error_line(self) -> str:
-        """The last line on standard error, which in most languages names an uncaught exception."""
-        lines = self._stderr_tail.decode(errors="replace").strip().splitlines()
-        return lines[-1].strip() if lines else ""
+        """The last line on standard error, or an empty string."""
+        return self._stderr.last_line
 
     async def wait_for_exit(self) -> None:
         """Wait briefly until the command has exited and its standard error has been read."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_EXIT_TIMEOUT_SECONDS):
                 await self._process.wait()
-                await asyncio.wait([self._stderr_reader])
+                await asyncio.wait([self._stderr.reader])
 
     async def stop(self) -> None:
         """Kill the command's process group, and release the pipes. Nothing else may be reading `stdout`."""
@@ -109,9 +126,4 @@ class RunningCommand:
             async with asyncio.timeout(_EXIT_TIMEOUT_SECONDS):
                 await self.stdout.read()  # A pipe with unread output would stay open.
         await self.wait_for_exit()
-        self._stderr_reader.cancel()
-
-    async def _read_stderr(self, stderr: asyncio.StreamReader) -> None:
-        while data := await stderr.read(_MAX_STDERR_BYTES):
-            self._stderr_tail += data
-            del self._stderr_tail[:-_MAX_STDERR_BYTES]
+        self._stderr.reader.cancel()

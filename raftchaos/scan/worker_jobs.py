@@ -6,14 +6,13 @@ import asyncio
 import contextlib
 import functools
 import os
-import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.core.stats.job_ledger import JobLedger
-from raftchaos.jobs.commands import user_command
+from raftchaos.jobs.commands import StderrTail, user_command
 from raftchaos.jobs.completions import CommandReader, CompletionReader, FileReader, UrlReader
 from raftchaos.jobs.producer import CommandProducer
 from raftchaos.jobs.tracker import JobTracker, new_ledger_id
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
     from raftchaos.scan.command import ScannedCommand
 
 _EXIT_TIMEOUT_SECONDS: Final = 1.0
-_STDERR_TAIL_BYTES: Final = 4096
 
 
 def create_job_tracker(plan: WorkerPlan, worker: ScannedCommand) -> JobTracker:
@@ -48,6 +46,19 @@ def _open_pipe() -> tuple[IO[bytes], IO[bytes]]:
     return os.fdopen(read_fd, "rb", buffering=0), os.fdopen(write_fd, "wb", buffering=0)
 
 
+async def _open_output(
+    own_ends: contextlib.ExitStack, producer_ends: contextlib.ExitStack
+) -> tuple[asyncio.StreamReader, IO[bytes]]:
+    """Return a stream and the file from which it receives. Each is closed by its stack."""
+    own_end, producer_end = _open_pipe()
+    producer_ends.enter_context(producer_end)
+    stream = asyncio.StreamReader()
+    loop = asyncio.get_running_loop()
+    transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stream), own_end)
+    own_ends.callback(transport.close)
+    return stream, producer_end
+
+
 class _SupervisedProducer:
     """A `ProducerProcess` under a supervisor, which can capture its connections, and stops it if the scan is killed."""
 
@@ -56,7 +67,7 @@ class _SupervisedProducer:
         process: SupervisedProcess,
         stdin: asyncio.WriteTransport,
         stdout: asyncio.StreamReader,
-        stderr: IO[bytes],
+        stderr: StderrTail,
         files: contextlib.ExitStack,
     ) -> None:
         self._files = files
@@ -75,17 +86,15 @@ class _SupervisedProducer:
         start = captured_with.capture.start if captured_with and captured_with.is_captured else start_process
         loop = asyncio.get_running_loop()
         with contextlib.ExitStack() as on_error, contextlib.ExitStack() as producer_ends:
-            stderr = on_error.enter_context(tempfile.TemporaryFile())
             producer_stdin, own_stdin = _open_pipe()
-            own_stdout, producer_stdout = _open_pipe()
             producer_ends.enter_context(producer_stdin)
-            producer_ends.enter_context(producer_stdout)
             stdin, _ = await loop.connect_write_pipe(asyncio.Protocol, own_stdin)
             on_error.callback(stdin.close)
-            stdout = asyncio.StreamReader()
-            stdout_transport, _ = await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(stdout), own_stdout)
-            on_error.callback(stdout_transport.close)
-            options = ProcessOptions(stdin=producer_stdin, stdout=producer_stdout, stderr=stderr)
+            stdout, producer_stdout = await _open_output(on_error, producer_ends)
+            stderr_stream, producer_stderr = await _open_output(on_error, producer_ends)
+            stderr = StderrTail(stderr_stream)
+            on_error.callback(stderr.reader.cancel)
+            options = ProcessOptions(stdin=producer_stdin, stdout=producer_stdout, stderr=producer_stderr)
             process = await start(command, options)
             return cls(process, stdin, stdout, stderr, on_error.pop_all())
 
@@ -95,13 +104,13 @@ class _SupervisedProducer:
 
     @property
     def last_error_line(self) -> str:
-        descriptor = self._stderr.fileno()
-        tail = os.pread(descriptor, _STDERR_TAIL_BYTES, max(0, os.fstat(descriptor).st_size - _STDERR_TAIL_BYTES))
-        return tail.decode(errors="replace").strip().rpartition("\n")[2].strip()
+        return self._stderr.last_line
 
     async def wait_for_exit(self) -> None:
         with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(self._process.wait(), _EXIT_TIMEOUT_SECONDS)
+            async with asyncio.timeout(_EXIT_TIMEOUT_SECONDS):
+                await self._process.wait()
+                await asyncio.wait([self._stderr.reader])
 
     async def stop(self) -> None:
         with self._files:
