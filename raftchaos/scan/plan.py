@@ -139,6 +139,7 @@ class StartProblem(StrEnum):
     NO_WORKING_REQUEST = "noWorkingRequest"
     TESTS_FAIL = "testsFail"
     JOBS_NOT_DONE = "jobsNotDone"
+    JOBS_REPEATED = "jobsRepeated"
     NO_DEPENDENCY = "noDependency"
 
 

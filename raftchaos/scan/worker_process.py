@@ -103,6 +103,17 @@ class Worker:
         if self.jobs.reader.has_gaps:
             raise JobLedgerError(CompletionsUnreadable("the file was truncated, so some completions may be missing"))
 
+    def check_no_duplicates(self) -> None:
+        """Raise `ScanNotStarted` if a job has been done twice. Call this before the first fault."""
+        self.check_completions()
+        repeated = self.ledger.summarize(now()).done_twice
+        if repeated.count:
+            raise ScanNotStarted.because(
+                StartProblem.JOBS_REPEATED,
+                f"without any fault, the job {repeated.examples[0]} was recorded as done more than once",
+                hint="with --exactly-once, each run of a job must add its ID to the source of --done only once",
+            )
+
     def idle_seconds(self, since: float) -> float:
         """Return for how long the worker has finished no job, counting from `since` at the earliest.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import logging
 import os
 from collections import deque
@@ -12,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.core.ports.scan import ScanSession
-from raftchaos.core.scan.worker_findings import judge_trials
+from raftchaos.core.scan.worker_findings import WorkerConclusions, judge_trials
 from raftchaos.core.scan.worker_trials import WorkerSchedule, WorkerSpeed, not_reached, plan_trials
 from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
 from raftchaos.jobs.errors import JobLedgerError
@@ -74,18 +75,21 @@ class WorkerScanner:
         self._dependencies: tuple[Dependency, ...] = ()
         self._pending: deque[WorkerTrial] = deque()
         self._finished: list[_FinishedTrial] = []
-        self._not_reached: list[NotReached] = []
+        self._refused: list[WorkerTrial] = []
+        self._impossible: tuple[NotReached, ...] = ()
         self._announced_findings: set[str] = set()
 
     async def prepare(self) -> WorkerSpeed:
         """Start the worker, measure it without faults, and plan the trials.
 
         Raises:
-            ScanNotStarted: The worker exits, or does not do its jobs.
+            ScanNotStarted: The worker exits, does not do its jobs, or repeats them although that is forbidden.
             JobLedgerError, JobsRefused: The producer or the source of completions does not work.
             UsageError: The settings name a trial that does not apply to this worker.
         """
         speed = await self._worker.start_and_measure()
+        if self._settings.forbids_duplicates:
+            self._worker.check_no_duplicates()
         await self._tracer.refresh()
         clients = sorted(self._tracer.clients.values(), key=lambda client: client.proxy)
         self._dependencies = tuple(
@@ -97,7 +101,7 @@ class WorkerScanner:
         if calls:
             _check_selection(self._settings.selection, schedule)
         self._pending += schedule.trials
-        self._not_reached += schedule.impossible
+        self._impossible = schedule.impossible
         return speed
 
     def cancel(self) -> None:
@@ -109,14 +113,14 @@ class WorkerScanner:
         self._on_event(WorkerMeasured(self._dependencies, speed.jobs_per_second, speed.backlog))
         stopped_by = await run_within_budget(self._scan(speed), self._canceled, self._budget_seconds, self._tracer)
         results = self._results()
-        conclusions = judge_trials(results, self._settings)
+        conclusions = self._judge(results)
         unfinished = [not_reached(trial, stopped_by) for trial in self._pending] if stopped_by else []
         trial_jobs = sum(result.enqueued for result in results)
         return ScanResult(
             dependencies=self._dependencies,
             findings=conclusions.findings,
             passed=conclusions.passed,
-            not_reached=(*conclusions.not_reached, *self._not_reached, *unfinished),
+            not_reached=(*conclusions.not_reached, *self._impossible, *unfinished),
             trials=len(results),
             duration_seconds=now() - self._started_at,
             stopped_by=stopped_by or conclusions.inconclusive_because,
@@ -158,7 +162,7 @@ class WorkerScanner:
         except (UsageError, FaultRefused) as error:
             log.warning("The trial %s was skipped: %s", trial.name, error.message)
             await self._tracer.revert_all()
-            self._not_reached.append(not_reached(self._pending.popleft(), NotReachedReason.FAULT_REFUSED))
+            self._refused.append(self._pending.popleft())
             return
         self._finished.append(_FinishedTrial(result, self._worker.numbers_from(first_number)))
         self._pending.popleft()
@@ -217,14 +221,30 @@ class WorkerScanner:
     def _results(self) -> tuple[WorkerTrialResult, ...]:
         """Return the results of the trials, with what has happened to their jobs since they ended."""
         results = []
-        for result, numbers in self._finished:
-            summary = self._worker.ledger.summarize(now(), numbers)
-            done_later = max(0, result.not_done - summary.not_done.count)
-            results.append(replace(result, done_later=done_later, done_twice=summary.done_twice.count))
+        for index, (result, numbers) in enumerate(self._finished):
+            done_later = max(0, result.not_done - self._worker.ledger.backlog(numbers))
+            results.append(replace(result, done_later=done_later, done_twice=self._count_duplicates(index)))
         return tuple(results)
 
+    def _count_duplicates(self, trial_index: int) -> int:
+        """Count the repeated jobs of a trial, including the jobs that belong to no trial and that it may have hit."""
+        worker = self._worker
+        if worker.jobs.reader.has_gaps:  # A file that was rewritten repeats completions that had already been read.
+            return 0
+        boundaries = [*(finished.numbers.start for finished in self._finished), worker.next_number]
+        if self._settings.forbids_duplicates:  # Then `prepare` has made sure that no job was repeated without a fault.
+            boundaries[0] = 1
+        numbers = range(boundaries[trial_index], boundaries[trial_index + 1])
+        return worker.ledger.summarize(now(), numbers).done_twice.count
+
+    def _judge(self, results: Sequence[WorkerTrialResult]) -> WorkerConclusions:
+        settings = self._settings
+        if self._worker.jobs.reader.has_gaps:  # Duplicates cannot be counted, so their check must not pass either.
+            settings = dataclasses.replace(settings, forbids_duplicates=False)
+        return judge_trials(results, settings, self._refused)
+
     def _announce_findings(self) -> None:
-        for finding in judge_trials(self._results(), self._settings).findings:
+        for finding in self._judge(self._results()).findings:
             if finding.fingerprint not in self._announced_findings:
                 self._announced_findings.add(finding.fingerprint)
                 self._on_event(FindingConfirmed(finding))

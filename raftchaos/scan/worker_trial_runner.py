@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.core.scan import worker_trials
@@ -37,8 +37,8 @@ _MAX_RESETS_SECONDS: Final = 80.0
 _TEST_JOBS: Final = 3
 """The number of jobs that ask whether the worker goes on. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
-_KILL_COUNT: Final = 2
-"""A single kill may fall between two jobs, when the worker holds none."""
+_INTERRUPTION_COUNT: Final = 2
+"""How often the worker is killed, or its server restarted. A single time may find it holding no job."""
 _POLLS_PER_JOB: Final = 10
 
 
@@ -133,7 +133,7 @@ class WorkerTrialRunner:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
             case WorkerFault.KILL:
-                return await self._kill_during_jobs()
+                return await self._repeat_while_working(self._kill_during_job)
             case WorkerFault.LOST_REPLY:
                 return await self._lose_replies(trial)
             case WorkerFault.RESETS if trial.call:
@@ -141,12 +141,7 @@ class WorkerTrialRunner:
             case WorkerFault.RESETS:
                 return await self._reset_after_jobs(trial.dependency, faults)
             case WorkerFault.RESTART:
-                shutdown = await self._inject([worker_trials.shutdown(trial.dependency)])
-                await self._tracer.watch(_SHUTDOWN_SECONDS)
-                refusal = await self._inject(faults)
-                await self._tracer.revert(shutdown)
-                await self._hold_faults(worker_trials.OUTAGE_SECONDS)
-                return self._count_effects([*shutdown, *refusal])
+                return await self._repeat_while_working(lambda: self._restart_server(trial.dependency, faults))
             case _:
                 injected = await self._inject(faults)
                 is_pause = trial.fault is WorkerFault.PAUSE
@@ -175,17 +170,28 @@ class WorkerTrialRunner:
         """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
-    async def _kill_during_jobs(self) -> int:
-        """Kill the worker and start it again, and repeat that once it does jobs."""
-        worker = self._worker
-        kill_count = 0
-        while True:
-            await self._wait_for_middle_of_job()
-            await worker.command.kill()
-            await worker.start_again()
-            kill_count += 1
-            if kill_count == _KILL_COUNT or not await self._enqueue_backlog(self._speed.backlog):
-                return kill_count
+    async def _repeat_while_working(self, interrupt: Callable[[], Awaitable[int]]) -> int:
+        """Interrupt the worker, and repeat that once it works on a new backlog. Return how often that took effect."""
+        effect_count = await interrupt()
+        for _ in range(_INTERRUPTION_COUNT - 1):
+            if not await self._enqueue_backlog(self._speed.backlog):
+                break
+            effect_count += await interrupt()
+        return effect_count
+
+    async def _restart_server(self, dependency: str, faults: Sequence[TrialFault]) -> int:
+        shutdown = await self._inject([worker_trials.shutdown(dependency)])
+        await self._tracer.watch(_SHUTDOWN_SECONDS)
+        refusal = await self._inject(faults)
+        await self._tracer.revert(shutdown)
+        await self._hold_faults(worker_trials.OUTAGE_SECONDS)
+        return self._count_effects([*shutdown, *refusal])
+
+    async def _kill_during_job(self) -> int:
+        await self._wait_for_middle_of_job()
+        await self._worker.command.kill()
+        await self._worker.start_again()
+        return 1
 
     async def _wait_for_middle_of_job(self) -> None:
         """Wait until a worker that does one job at a time is most likely running one, rather than fetching it."""
@@ -295,14 +301,15 @@ class WorkerTrialRunner:
         started_at = now()
         first_test_job = worker.next_number
         exit_code = None
-        for _ in range(_MAX_RESTARTS):
+        for restart_count in range(_MAX_RESTARTS + 1):
             if await self._wait_for_new_job():
                 await worker.wait_until(lambda: not worker.open_count(first_number))
             if self._is_running():
                 break
             exit_code = worker.command.exit_code() if exit_code is None else exit_code
             await self._tracer.revert_all()
-            await worker.start_again()
+            if restart_count < _MAX_RESTARTS:
+                await worker.start_again()
         state = WorkerState.WORKING if worker.done_count(first_test_job) else WorkerState.STALLED
         return Recovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
 

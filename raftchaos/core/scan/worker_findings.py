@@ -16,7 +16,7 @@ from raftchaos.model.scan.results import (
     PassedCheck,
     Severity,
 )
-from raftchaos.model.scan.workers import WorkerFault, WorkerState, WorkerTrialResult
+from raftchaos.model.scan.workers import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
 
 _SEVERITIES: Final = {
     CheckName.UNFINISHED_JOBS: Severity.HIGH,
@@ -37,11 +37,17 @@ class WorkerConclusions(NamedTuple):
     inconclusive_because: NotReachedReason | None
 
 
-def judge_trials(results: Sequence[WorkerTrialResult], settings: WorkerSettings) -> WorkerConclusions:
-    """Return the conclusions from the trials. Those with the same check, dependency and fault share a finding."""
+def judge_trials(
+    results: Sequence[WorkerTrialResult], settings: WorkerSettings, refused: Sequence[WorkerTrial] = ()
+) -> WorkerConclusions:
+    """Return the conclusions from the trials. Those with the same check, dependency and fault share a finding.
+
+    Args:
+        refused: The trials whose faults the peer has refused to inject.
+    """
     failures: dict[tuple[CheckName, str, WorkerFault], list[WorkerTrialResult]] = {}
     passed = []
-    unreached = []
+    unreached = [not_reached(trial, NotReachedReason.FAULT_REFUSED) for trial in refused]
     for result in results:
         trial = result.trial
         reason = _why_not_reached(result)
@@ -56,7 +62,16 @@ def judge_trials(results: Sequence[WorkerTrialResult], settings: WorkerSettings)
     findings.sort(key=lambda finding: list(Severity).index(finding.severity))
     reasons = {entry.reason for entry in unreached}
     inconclusive_because = next((reason for reason in _INCONCLUSIVE_REASONS if reason in reasons), None)
+    if inconclusive_because is None and not _has_tested_anything(results, refused):
+        inconclusive_because = NotReachedReason.NO_EFFECT
     return WorkerConclusions(tuple(findings), tuple(passed), tuple(unreached), inconclusive_because)
+
+
+def _has_tested_anything(results: Sequence[WorkerTrialResult], refused: Sequence[WorkerTrial]) -> bool:
+    """Return whether a fault took effect. A kill always does, so it counts only if no other fault was attempted."""
+    at_dependencies = [result for result in results if result.trial.dependency]
+    relevant_results = at_dependencies if at_dependencies or refused else results
+    return any(result.injections for result in relevant_results)
 
 
 def _why_not_reached(result: WorkerTrialResult) -> NotReachedReason | None:

@@ -21,6 +21,7 @@ _EARLY_ENDINGS: Final = {
     NotReachedReason.OUT_OF_TIME: "ran out of time",
     NotReachedReason.REQUEST_FAILS: "left out a request that fails even without faults",
     NotReachedReason.SERVICE_DOWN: "ended early, because the service was down",
+    NotReachedReason.NO_EFFECT: "could not make any fault reach the worker's connections",
     NotReachedReason.NO_BACKLOG: "could not keep the worker busy",
     NotReachedReason.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
     NotReachedReason.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",

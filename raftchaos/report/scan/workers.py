@@ -136,6 +136,8 @@ def _past_fault(result: WorkerTrialResult) -> str:
             return f"{replies} to {trial.call_label}"
         case WorkerFault.RESETS:
             return f"{count_of(result.injections, 'reset')} of the connections to {name}"
+        case WorkerFault.RESTART if result.injections > 1:
+            return f"{result.injections} restarts of {name} while the worker was busy"
         case WorkerFault.HALF_OPEN:
             return f"the open connections to {name} went silent"
         case WorkerFault.KILL:

@@ -106,6 +106,12 @@ def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -
     assert queue.errors.count("Found:") == 1
 
 
+def test_jobs_that_are_repeated_without_a_fault_are_not_blamed_on_one(queue: Queue) -> None:
+    producer = shlex.join(["sh", "-c", 'while read id; do echo "$id $id" >>done.log; echo ok; done'])
+    output = queue.scan("sound", "--exactly-once", code=4, producer=producer)
+    assert "recorded as done more than once" in f"{queue.errors}{output.decode()}"
+
+
 def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queue) -> None:
     with queue.start_scan("exits", "--trial=lost-reply", "--trial=half-open") as scan:
         try:

@@ -157,10 +157,19 @@ def test_duplicates_are_a_finding_only_on_request() -> None:
 def test_a_trial_that_was_no_real_test_passes_no_check(
     result: WorkerTrialResult, reason: NotReachedReason, verdict: Verdict
 ) -> None:
-    report = report_of([result, trial_result(WorkerFault.KILL)])
+    report = report_of([result, trial_result(WorkerFault.PAUSE)])
     assert [entry.reason for entry in report.result.not_reached] == [reason]
-    assert {passed.request for passed in report.result.passed} == {"kill"}
+    assert {passed.request for passed in report.result.passed} == {"pause"}
     assert report.verdict is verdict
+
+
+def test_a_kill_alone_passes_only_if_no_other_fault_was_attempted() -> None:
+    kill = trial_result(WorkerFault.KILL)
+    assert report_of([kill]).verdict is Verdict.PASSED
+    assert report_of([trial_result(injections=0), kill]).verdict is Verdict.INCONCLUSIVE
+    assert report_of([]).verdict is Verdict.INCONCLUSIVE
+    refused = [WorkerTrial(WorkerFault.RESTART, "queue")]
+    assert judge_trials([kill], DEFAULTS, refused).inconclusive_because is NotReachedReason.NO_EFFECT
 
 
 def test_lost_replies_at_several_calls_share_a_finding() -> None:
