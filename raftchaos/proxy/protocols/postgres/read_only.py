@@ -3,8 +3,8 @@
 Each statement is preceded by `SET transaction_read_only = on`, which the server forgets when the transaction ends.
 Nothing is therefore left in the session, even if a pooler hands it to another client or the proxy is killed. Within a
 transaction block, a savepoint surrounds the two statements. Releasing it restores the access mode, so a transaction
-that outlasts the fault can write again. Such a transaction takes its snapshot before it becomes read-only, because the
-server would otherwise exempt it from the checks of the isolation level SERIALIZABLE for good.
+that outlasts the fault can write again. The added statements must not change anything else about the
+transaction.
 
 The added statements become part of the text of a Query, and are messages of their own in the extended protocol. The
 client does not see their replies. See https://www.postgresql.org/docs/current/protocol-flow.html.
