@@ -40,7 +40,7 @@ _LITERAL: Final = {
     True: rb"""'(?:[^'\\]|\\[^'])*+' | "(?:[^"\\]|\\[^"])*+" """,
 }
 """Patterns for the literals whose end is certain, which excludes those with a quote after a backslash."""
-_REST: Final = {False: rb"""(?:['"]|/\*|\$(?!\d)).*""", True: rb"""(?:['"`]|/\*|--).*"""}
+_REST: Final = {False: rb"""(?:['"]|/\*|\$(?!\d)).*""", True: rb"""(?:['"`$]|/\*|--).*"""}
 """Patterns for everything from the start of any other quoted text or comment onward."""
 _IGNORED_TEXT: Final = {
     mysql: re.compile(b"|".join((_QUOTED_NAME_OR_COMMENT[mysql], _REST[mysql])), re.DOTALL | re.VERBOSE)
@@ -52,7 +52,10 @@ _IGNORED_TEXT_IN_WITH: Final = {
     )
     for mysql in (False, True)
 }
-_TOKEN: Final = re.compile(rb"[\w.\"`\x80-\xff]+|[();]")
+_TOKEN_SEPARATOR: Final = re.compile(rb"[^\w.\"`]")
+_NON_NAME_BYTE: Final = b"\xff"
+"""A byte that continues a token, but is not accepted in a table's name."""
+_TOKEN: Final = re.compile(rb"[\w.@\"`\x80-\xff]+|[();]")
 _TABLE_NAME: Final = re.compile(rb"[a-z_][\w.]{0,62}")
 _LONG_NUMBER: Final = re.compile(rb"\d{3,}")
 """Long numbers in a table's name usually identify a partition or a tenant, so they are replaced by `N`."""
@@ -77,7 +80,9 @@ def statement_name(statement: bytes, *, mysql: bool = False) -> str:
 
 
 def _keep_quoted_name(match: re.Match[bytes]) -> bytes:
-    return match["identifier"] or b" "
+    """Return a quoted name as a single token, so that no word in it counts as a keyword, or else a space."""
+    identifier = match["identifier"]
+    return _TOKEN_SEPARATOR.sub(_NON_NAME_BYTE, identifier) if identifier else b" "
 
 
 @lru_cache(maxsize=512)

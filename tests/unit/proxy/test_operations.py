@@ -60,6 +60,22 @@ def test_a_statement_is_named_by_its_verb_and_table(statement: str, name: str) -
     assert statement_name(statement.encode()) == name
 
 
+@pytest.mark.parametrize(
+    ("statement", "mysql", "name"),
+    [
+        ("select $$ from secret $$", True, "select"),
+        ("with a as (select $b$) delete from secret $b$) select 1", True, "other"),
+        ("select 1 as `paid from secret account` from `shop`.`orders`", True, "select shop.orders"),
+        ("select 1 as `)`, (select 1 from secret) from orders", True, "select orders"),
+        ("select @from secret", True, "select"),
+        ('select 1 as "paid from secret account" from orders', False, "select orders"),
+        ('with "a delete from secret b" as (select 1) select * from orders', False, "select orders"),
+    ],
+)
+def test_no_word_of_an_alias_or_a_dollar_quoted_string_gets_into_a_name(statement: str, mysql: bool, name: str) -> None:
+    assert statement_name(statement.encode(), mysql=mysql) == name
+
+
 @pytest.mark.parametrize("target", ["/?a=/secret", "http://shop?a=/secret", "http://shop/?a=http://b/secret"])
 def test_no_part_of_a_query_gets_into_a_path(target: str) -> None:
     assert path_of(parse_request(f"GET {target} HTTP/1.1\r\n\r\n".encode())) == "/"
