@@ -317,7 +317,9 @@ MAX_TOTAL_DELAYED_BYTES: Final = 128 * 1024 * 1024
 Beyond this, the limit for each connection drops to PROXY_BUFFER_BYTES.
 """
 MAX_DECODED_BYTES: Final = 8 * 1024 * 1024
-"""The most content to which one read of a compressed HTTP body may expand. This is 32 times PROXY_BUFFER_BYTES."""
+"""The most content to which one read of compressed HTTP bodies may expand. This is 32 times PROXY_BUFFER_BYTES."""
+MAX_DELAYED_EVENTS: Final = 10_000
+"""The most server-sent events of one read that are delayed separately. Any further ones arrive with the last."""
 MAX_SHAPED_BYTES: Final = 64 * 1024
 """The buffer of a fault that slows or stops a stream. It is small, so that the sender gets backpressure."""
 MAX_OPEN_CALLS: Final = 16_384

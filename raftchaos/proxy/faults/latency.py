@@ -27,6 +27,7 @@ from raftchaos.proxy.protocols.http1.parser import is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
 from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
+_EVENT_WINDOW_BYTES = 4096  # Events are searched in slices, because copying the rest for each takes quadratic time.
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
@@ -113,17 +114,24 @@ class LatencyToxic(HttpToxic["Latency"]):
             self._current_event = EventCountdown(1)
         chunks: TimedChunks = []
         self._event_due_at = max(self._event_due_at, at)
-        while data:
+        offset = 0
+        event_count = 0
+        while offset < len(data) and event_count < limits.MAX_DELAYED_EVENTS:
+            window = data[offset : offset + _EVENT_WINDOW_BYTES]
             has_event_ended = self._current_event.done
             # In a chunked response, a line break follows the event to end the HTTP chunk. Send that line break together
             # with the event, because clients do not read the event until its chunk is complete.
-            piece_length = len(data) - len(data.lstrip(b"\r\n")) if has_event_ended else 0
+            piece_length = len(window) - len(window.lstrip(b"\r\n")) if has_event_ended else 0
             if has_event_ended and not piece_length:
                 self._current_event = EventCountdown(1)
                 self._event_due_at += delay
-            piece_length = piece_length or self._current_event.consume(data)
-            chunks.append((self._event_due_at, data[:piece_length]))
-            data = data[piece_length:]
+                event_count += 1
+            piece_length = piece_length or self._current_event.consume(window)
+            chunks.append((self._event_due_at, window[:piece_length]))
+            offset += piece_length
+        if offset < len(data):
+            self._current_event = EventCountdown(1)
+            chunks.append((self._event_due_at, data[offset:]))
         return chunks
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:

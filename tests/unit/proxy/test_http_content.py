@@ -35,6 +35,8 @@ COMPRESSED_RESPONSES = {
     "gzip": response(gzip.compress(BODY), GZIP, "ETag: 1"),
     "chunked": chunked_response(gzip.compress(BODY), GZIP),
     "two members": response(gzip.compress(BODY[:9]) + gzip.compress(BODY[9:]), "Content-Encoding: GZIP"),
+    "trailing bytes": response(gzip.compress(BODY) + b"\n\x1f\0", GZIP),
+    "deflate with trailing bytes": response(zlib.compress(BODY) + b"\x1f", "Content-Encoding: deflate"),
     "deflate": response(zlib.compress(BODY), "Content-Encoding: deflate"),
     "raw deflate": response(zlib.compress(BODY, wbits=-zlib.MAX_WBITS), "Content-Encoding: deflate"),
 }
@@ -150,6 +152,29 @@ def test_only_the_kept_part_of_a_large_body_is_decoded(kept_bytes: int) -> None:
     reply = response(gzip.compress(bytes(limits.MAX_DECODED_BYTES + 1)), GZIP)
     driver = EngineDriver([fault("http_modify", keepBytes=kept_bytes)])
     assert parse_response(exchange(driver, reply=reply))[2] == bytes(kept_bytes)
+
+
+@pytest.mark.parametrize("in_one_read", [False, True])
+def test_the_responses_of_one_read_share_the_limit_on_decoded_content(in_one_read: bool) -> None:
+    reply = response(gzip.compress(bytes(limits.MAX_DECODED_BYTES // 2)), GZIP)
+    driver = EngineDriver([fault("http_modify", keepBytes=limits.MAX_DECODED_BYTES)])
+    driver.client(GET * 3)
+    for data in [reply * 3] if in_one_read else [reply] * 3:
+        driver.service(data)
+    assert driver.over is (Reset if in_one_read else None)
+
+
+def test_an_empty_compressed_stream_keeps_its_length() -> None:
+    reply = response(b"", EVENT_STREAM, GZIP)
+    assert exchange(EngineDriver([fault("latency", latencyMs=100, everyEvent=True)]), reply=reply) == reply
+
+
+def test_only_a_limited_number_of_events_of_one_read_are_delayed_separately() -> None:
+    content = EVENTS[0] * (10 * limits.MAX_DELAYED_EVENTS)
+    driver = EngineDriver([fault("latency", latencyMs=1, everyEvent=True)])
+    exchange(driver, reply=response(gzip.compress(content), EVENT_STREAM, GZIP))
+    driver.advance((limits.MAX_DELAYED_EVENTS + 1) / 1000)
+    assert parse_response(driver.sent[DOWNSTREAM])[2] == content
 
 
 # ---- Error events

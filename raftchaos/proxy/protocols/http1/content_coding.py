@@ -16,6 +16,7 @@ _IDENTITY: Final = b"identity"
 _DEFLATE: Final = b"deflate"
 DECODABLE_CODINGS: Final = frozenset({b"gzip", b"x-gzip", _DEFLATE})
 _GZIP_WINDOW_BITS: Final = 16 + zlib.MAX_WBITS
+_GZIP_FIRST_BYTE: Final = 0x1F  # The start of each member of a gzip body (RFC 1952, 2.3.1).
 _ZLIB_METHOD_MASK: Final = 0x0F  # The compression method in the first byte of a zlib stream (RFC 1950, 2.2).
 _PIECE_BYTES: Final = 64 * 1024
 
@@ -41,25 +42,48 @@ def restrict_accept_encoding(field_values: Iterable[bytes], allowed_codings: fro
     return b", ".join(kept_offers) or _IDENTITY
 
 
+class DecodingBudget:
+    """Limits the content to which one read from a socket expands, however many pipelined messages it holds."""
+
+    __slots__ = ("spent_bytes",)
+
+    def __init__(self) -> None:
+        self.spent_bytes = 0
+        """The content decoded from the current read. The owner of the budget resets this before each read."""
+
+    def spend(self, byte_count: int) -> None:
+        """Count decoded content. Raises DecodingError beyond `limits.MAX_DECODED_BYTES`."""
+        self.spent_bytes += byte_count
+        if self.spent_bytes > limits.MAX_DECODED_BYTES:
+            raise DecodingError("the body expands too much")
+
+
 class ContentDecoder:
-    """Decompresses a body that arrives in parts. Its coding must be one of `DECODABLE_CODINGS`."""
+    """Decompresses a body that arrives in parts. Its coding must be one of `DECODABLE_CODINGS`.
 
-    __slots__ = ("_coding", "_decompressor")
+    Like most clients, it ignores any bytes that follow the compressed data.
+    """
 
-    def __init__(self, coding: bytes) -> None:
+    __slots__ = ("_budget", "_coding", "_decompressor", "_has_ended")
+
+    def __init__(self, coding: bytes, budget: DecodingBudget) -> None:
         self._coding = coding
+        self._budget = budget
+        self._has_ended = False
         self._decompressor: zlib._Decompress | None = None
 
     def decode(self, data: bytes, *, is_last: bool) -> Iterator[bytes]:
         """Yield the content of the next part in small pieces, so that a caller who needs only some of it can stop.
 
         Raises:
-            DecodingError: The body is invalid or incomplete, or the part expands to over `limits.MAX_DECODED_BYTES`.
+            DecodingError: The body is invalid or incomplete, or the budget is exhausted.
         """
-        decoded_bytes = 0
         may_have_output = False
-        while data or may_have_output:
-            if self._decompressor is None or self._decompressor.eof:  # A gzip body may consist of several members.
+        while (data or may_have_output) and not self._has_ended:
+            if self._decompressor is not None and self._decompressor.eof and not self._begins_member(data):
+                self._has_ended = True
+                break
+            if self._decompressor is None or self._decompressor.eof:
                 self._decompressor = zlib.decompressobj(self._window_bits(data[0]))
             decompressor = self._decompressor
             try:
@@ -68,12 +92,14 @@ class ContentDecoder:
                 raise DecodingError(str(error)) from error
             data = decompressor.unused_data if decompressor.eof else decompressor.unconsumed_tail
             may_have_output = len(piece) == _PIECE_BYTES and not decompressor.eof
-            decoded_bytes += len(piece)
-            if decoded_bytes > limits.MAX_DECODED_BYTES:
-                raise DecodingError("the body expands too much")
+            self._budget.spend(len(piece))
             yield piece
         if is_last and self._decompressor is not None and not self._decompressor.eof:
             raise DecodingError("the compressed body is incomplete")
+
+    def _begins_member(self, data: bytes) -> bool:
+        """Return whether the data continues a gzip body, which may consist of several members."""
+        return self._coding != _DEFLATE and data[0] == _GZIP_FIRST_BYTE
 
     def _window_bits(self, first_byte: int) -> int:
         """Return the value by which zlib selects the format."""

@@ -23,6 +23,7 @@ from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.base import ProtocolFilter
+from raftchaos.proxy.protocols.http1.content_coding import DecodingBudget
 from raftchaos.proxy.protocols.http1.framing import HEAD, RAW, Exchange, MessageFragment
 from raftchaos.proxy.protocols.http1.parser import (
     REQUEST_LINES,
@@ -49,6 +50,7 @@ class Http1Filter(Http1Tracker):
 
     __slots__ = (
         "_client_close_pending",
+        "_decoding_budget",
         "_has_byte_toxic",
         "_response_toxics",
         "close_mode",
@@ -60,6 +62,7 @@ class Http1Filter(Http1Tracker):
     def __init__(self, stats: ProxyCounters, pipeline: Pipeline, notify_engine: Callable[[], None]) -> None:
         super().__init__(stats, pipeline, notify_engine)
         self._response_toxics: list[Toxic] = []
+        self._decoding_budget = DecodingBudget()
         self._has_byte_toxic = False  # Whether a toxic acts on all bytes, regardless of protocol.
         # Whether the client's EOF arrived while request parsing was paused.
         self._client_close_pending = False
@@ -152,6 +155,7 @@ class Http1Filter(Http1Tracker):
             self._start_exchange(exchange, now)
             self._pipeline.emit(UPSTREAM, exchange, data, now, out)
             return
+        self._decoding_budget.spent_bytes = 0
         for fragment in self._requests.feed(data):
             self._on_request_fragment(fragment, now, out)
             if self.close_mode is not None or self.is_closing:
@@ -254,7 +258,7 @@ class Http1Filter(Http1Tracker):
             body = response_body(exchange.response, exchange.head.method)
             if body is None and exchange.head.method != "HEAD":
                 body = FixedLengthBody(0)  # The server sent no body, but a fault may add one.
-        editor = MessageEditor(list(edits.values()), body, count_undecodable)
+        editor = MessageEditor(list(edits.values()), body, self._decoding_budget, count_undecodable)
         exchange.is_affected = True
         if exchange.editors is None:
             exchange.editors = [None, None]
@@ -350,6 +354,7 @@ class Http1Filter(Http1Tracker):
                 if self._responses.body is None:
                     self._finish_response(now, out)
                 return
+        self._decoding_budget.spent_bytes = 0
         for fragment in self._responses.feed(data):
             self._on_response_fragment(fragment, now, out)
             if self.close_mode is not None:

@@ -19,6 +19,7 @@ from raftchaos.proxy.engine.commands import CloseMode
 from raftchaos.proxy.protocols.http1.content_coding import (
     DECODABLE_CODINGS,
     ContentDecoder,
+    DecodingBudget,
     DecodingError,
     parse_codings,
     restrict_accept_encoding,
@@ -187,6 +188,7 @@ class MessageEditor:
     """Applies the edits of several faults to one message, and frames the result as the edited head specifies."""
 
     __slots__ = (
+        "_budget",
         "_data_spans",
         "_decoder",
         "_edits",
@@ -197,15 +199,19 @@ class MessageEditor:
         "close_mode",
     )
 
-    def __init__(self, edits: Sequence[Edit], body: Body | None, on_undecodable: Callable[[], None]) -> None:
+    def __init__(
+        self, edits: Sequence[Edit], body: Body | None, budget: DecodingBudget, on_undecodable: Callable[[], None]
+    ) -> None:
         """Create an editor.
 
         Args:
             edits: The edits to apply, in order. If any needs decoding, the message must satisfy `can_decode`.
             body: The parser for the received body, or None if there is no body. The editor takes ownership of the
                 parser, so the caller must not use it again.
+            budget: The limit on decoded content that the messages of the connection share.
             on_undecodable: Called if decoding fails partway. The connection must then be reset, as `close_mode` says.
         """
+        self._budget = budget
         self._on_undecodable = on_undecodable
         self._decoder: ContentDecoder | None = None
         self._edits = edits
@@ -227,7 +233,8 @@ class MessageEditor:
     def start(self, raw_head: bytes) -> bytes:
         """Return the edited head, followed by any part of the body that can be sent immediately."""
         self._head = MutableHead(raw_head)
-        if self._input_body is not None and any(edit.needs_decoding for edit in self._edits):
+        # An empty body keeps its framing, because `feed` would never be called to send the last chunk.
+        if self.is_mid_body and any(edit.needs_decoding for edit in self._edits):
             self._start_decoding()
         for edit in self._edits:
             edit.edit_head(self._head)
@@ -242,7 +249,7 @@ class MessageEditor:
         codings = parse_codings(self._head.values(b"Content-Encoding"))
         if not codings:
             return
-        self._decoder = ContentDecoder(codings[0])
+        self._decoder = ContentDecoder(codings[0], self._budget)
         self._head.remove_body_specific_headers()
         if self._head.length is not None:
             self._head.set_chunked()
