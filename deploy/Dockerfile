@@ -10,4 +10,7 @@ COPY --from=built /image /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin
 # Nobody in particular. Only the peers on the nodes are root: deploy/kubernetes/nodes says so itself.
 USER 65532
-ENTRYPOINT ["raftchaos"]
+ENTRYPOINT ["raftchaos-entrypoint"]
+# Without arguments, the image stands in for that of toxiproxy, which has the same default.
+CMD ["-host=0.0.0.0"]
+EXPOSE 8474

@@ -98,6 +98,8 @@ class PeerSettings:
     """The networks (in CIDR notation) from which /metrics can be read without a token."""
     toxiproxy_listen: str | None = None
     """The address of the API that emulates Toxiproxy, or None to disable that API."""
+    toxiproxy_config: Path | None = None
+    """A file with the proxies that this API has from the start, in the format of Toxiproxy's `-config`."""
     toxiproxy_token: str = field(default="", repr=False)
     """The bearer token that this API requires, or empty for none. Like Toxiproxy, the peer reads it from a variable."""
     plugins: Path | None = None
@@ -228,6 +230,8 @@ def _check_serves_only_own_user(settings: PeerSettings) -> None:
 
 def _check_toxiproxy(settings: PeerSettings) -> None:
     if settings.toxiproxy_listen is None:
+        if settings.toxiproxy_config is not None:
+            raise UsageError("found --toxiproxy-config without an address for the API", hint="add --toxiproxy-listen")
         return
     host, _ = parse_address(settings.toxiproxy_listen, what="--toxiproxy-listen")
     if settings.toxiproxy_listen in (settings.listen, settings.raft_listen):

@@ -32,6 +32,12 @@ from raftchaos.config import (
     help="Address for toxiproxy's API; default: off. Loopback only, unless TOXIPROXY_AUTH_TOKEN is set.",
 )
 @click.option(
+    "--toxiproxy-config",
+    metavar="FILE",
+    type=click.Path(),
+    help="JSON file with proxies in toxiproxy's format, which are created before --toxiproxy-listen accepts calls.",
+)
+@click.option(
     "--advertise", metavar="HOST", help="Host at which other peers reach this one; default: the host of --listen."
 )
 @click.option(

@@ -27,7 +27,8 @@ for package in *.deb; do
   dpkg-deb --field "$package" > "$root/var/lib/dpkg/status.d/${package%%_*}" # Vulnerability scanners read this.
 done
 cp /etc/os-release "$root/etc/"
-for name in cat chmod cp env grep head id kill ls mkdir mv ps rm sed sh sleep tail tar tr; do ln -s busybox "$root/usr/bin/$name"; done
+for name in cat chmod cp env grep head id kill ls mkdir mv ps rm sed sh sleep tail tar tr wget; do ln -s busybox "$root/usr/bin/$name"; done
+install -D -m 755 "$checkout/deploy/image/entrypoint.sh" "$root/usr/local/bin/raftchaos-entrypoint"
 cat "$root"/usr/share/ca-certificates/mozilla/*.crt > "$root/etc/ssl/certs/ca-certificates.crt"
 echo 'hosts: files dns' > "$root/etc/nsswitch.conf"
 printf '%s\n' root:x:0:0::/root:/bin/sh raftchaos:x:65532:65532::/home/raftchaos:/bin/sh > "$root/etc/passwd"

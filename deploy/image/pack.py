@@ -29,6 +29,8 @@ def settings() -> Json:
         "Env": [instructions["ENV"]],
         "User": instructions["USER"],
         "Entrypoint": json.loads(instructions["ENTRYPOINT"]),
+        "Cmd": json.loads(instructions["CMD"]),
+        "ExposedPorts": {f"{instructions['EXPOSE']}/tcp": {}},
     }
 
 

@@ -301,6 +301,8 @@ class Peer:
                 "cannot create the local Unix socket, so local commands need a token: %s; %s", error, error.hint
             )
         if (listen := self._settings.toxiproxy_listen) is not None:
+            if self._settings.toxiproxy_config is not None:
+                await self.data_plane.toxiproxy.load_config(self._settings.toxiproxy_config)
             await self.data_plane.toxiproxy.start(*parse_address(listen, what="--toxiproxy-listen"))
 
     async def run(self) -> None:

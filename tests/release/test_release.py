@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 import subprocess
 import sys
@@ -13,6 +15,7 @@ from typing import Final
 import pytest
 
 from raftchaos._version import VERSION
+from tests.support.processes.cluster_driver import wait_until
 from tests.support.services.containerd import Containerd, container
 
 __all__ = ["container"]  # a fixture
@@ -58,15 +61,73 @@ def test_the_wheel_runs_the_demonstration(installed: Run) -> None:
     assert "passed" in installed("raftchaos", "demo")
 
 
-def test_the_image_runs_what_the_wheel_does(container: Containerd) -> None:
+@pytest.fixture
+def runtime(container: Containerd) -> Containerd:
+    """Provide a containerd daemon that has the image."""
+    container.ctr("images", "import", str(DIST / "raftchaos-image.tar"))
+    return container
+
+
+def test_the_image_runs_what_the_wheel_does(runtime: Containerd) -> None:
     def run(*arguments: str) -> str:
-        command = ["ctr", "--address", container.socket, "run", "--rm", IMAGE, "release", *arguments]
+        command = ["ctr", "--address", runtime.socket, "run", "--rm", IMAGE, "release", *arguments]
         process = subprocess.run(command, capture_output=True, text=True, check=False)
         assert process.returncode == 0, process.stdout + process.stderr
         return process.stdout
 
-    container.ctr("images", "import", str(DIST / "raftchaos-image.tar"))
     assert run("raftchaos", "--version") == f"raftchaos {VERSION}\n"
     assert run("/bin/sh", "-c", "id -u; echo eu.1 | tr . -").split() == ["65532", "eu-1"]  # as deploy/kubernetes does
     run("python3", "-c", _IMPORT_ANALYTICS)
     assert "passed" in run("raftchaos", "demo")
+
+
+@contextlib.contextmanager
+def _running_image(runtime: Containerd, options: list[str], command: list[str]) -> Iterator[Callable[..., str]]:
+    """Start the image, and provide a function that runs wget in it, once toxiproxy's readiness check passes."""
+
+    def wget(*arguments: str) -> str:
+        command = [
+            "ctr",
+            "-a",
+            runtime.socket,
+            "task",
+            "exec",
+            "--exec-id=wget",
+            "stand-in",
+            "wget",
+            "-qO-",
+            *arguments,
+        ]
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=60).stdout
+
+    runtime.ctr("run", "--detach", *options, IMAGE, "stand-in", *command)
+    try:
+        # This address is reachable only if the server listens on all addresses, as a published port requires.
+        wait_until(lambda: "version" in wget("http://127.0.0.2:8474/version"), 60, "GET /version succeeds")
+        yield wget
+    finally:
+        runtime.ctr("task", "rm", "--force", "stand-in")
+        runtime.ctr("container", "rm", "stand-in")
+
+
+def test_the_image_stands_in_for_that_of_toxiproxy(runtime: Containerd, tmp_path: Path) -> None:
+    proxy = {"name": "web", "listen": "0.0.0.0:8666", "upstream": "127.0.0.1:8080"}
+    proxies_url = "http://127.0.0.1:8474/proxies"
+    file_url = "http://127.0.0.2:8666/passwd"
+    toxic = json.dumps({"type": "reset_peer", "stream": "upstream"})
+
+    with _running_image(runtime, [], []) as wget:
+        runtime.ctr("task", "exec", "--detach", "--exec-id=web", "stand-in", "busybox", "httpd", "-fp8080", "-h/etc")
+        wget("--post-data", json.dumps(proxy), proxies_url)
+        wait_until(lambda: "raftchaos" in wget(file_url), 30, "the proxy relays a request")
+        assert "reset_peer" in wget("--post-data", toxic, f"{proxies_url}/web/toxics")
+        assert wget(file_url) == ""
+
+    config = tmp_path / "toxiproxy.json"
+    config.write_text(json.dumps([proxy]))
+    config.chmod(0o644)
+    mount = f"--mount=type=bind,src={config},dst=/toxiproxy.json,options=rbind:ro"
+    # Unlike Docker, ctr replaces the image's entry point with the command.
+    command = ["raftchaos-entrypoint", "-host", "0.0.0.0", "-config=/toxiproxy.json"]
+    with _running_image(runtime, [mount], command) as wget:
+        assert json.loads(wget(proxies_url))["web"]["upstream"] == proxy["upstream"]

@@ -7,6 +7,7 @@ import logging
 import secrets
 import socket
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any, Final
 
 from aiohttp import web
@@ -19,7 +20,8 @@ from raftchaos.api.toxiproxy.collection import ProxyCollection
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
-from raftchaos.errors import HostEnvironmentError, RaftchaosError
+from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
+from raftchaos.files import read_bytes
 from raftchaos.http_server.bodies import read_body
 from raftchaos.http_server.server import HttpServer
 
@@ -47,6 +49,20 @@ class ToxiproxyServer:
         self._listener = HttpServer(self._add_request_id)
         self._hosts = {socket.gethostname().lower()}
         self._listener.router.add_routes(self._routes())
+
+    async def load_config(self, path: Path) -> None:
+        """Create the proxies of a file that has the format of toxiproxy's option `-config`.
+
+        Raises:
+            UsageError: The file cannot be read, or is invalid.
+            HostEnvironmentError: A proxy cannot listen at its address.
+        """
+        data = read_bytes(path)
+        try:
+            await self._collection.populate(parse_json(data), [])
+        except UsageError as error:
+            hint = 'it must have a list such as [{"name": "redis", "listen": "0.0.0.0:8666", "upstream": "redis:6379"}]'
+            raise UsageError(f"cannot load {path}: {error.message}", hint=hint) from error
 
     async def start(self, host: str, port: int) -> int:
         """Listen at `host:port` and return the port. Port 0 selects a free one.
