@@ -79,7 +79,7 @@ coverage: $(READY)
 # `test-vm` are separate targets, because Kubernetes needs the whole machine and the emulator needs a whole CPU.
 test-system: $(READY)
 	$(PYTEST) -v --timeout 300 -n 4 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
-	  --ignore tests/system/kubernetes/pods --ignore tests/system/debian tests/system
+	  -m 'not (kubernetes or vm or soak)' tests/system
 
 # Each service is tested twice, with its own peer. Use JOBS=4 on a busy machine, and WORDS=redis to select by name.
 verdicts: $(READY)

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import signal
 import sys
-from collections.abc import Callable, Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests.support.requirements import MissingProgram
 
 pytest_plugins = ["tests.support.leaks"]
 pytest.register_assert_rewrite("tests.support")
@@ -47,23 +50,46 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.enable()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Skip a test that needs root, unless the user is root."""
+    if item.get_closest_marker("root") and os.geteuid() != 0:
+        item.add_marker(pytest.mark.skip(reason="this test needs root: run it with sudo"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_setup() -> Generator[None]:
+    """Skip a test whose fixtures lack a program."""
+    with _skipping_without_program():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call() -> Generator[None]:
+    """Skip a test that lacks a program."""
+    with _skipping_without_program():
+        return (yield)
+
+
+@contextlib.contextmanager
+def _skipping_without_program() -> Iterator[None]:
+    try:
+        yield
+    except MissingProgram as error:
+        pytest.skip(str(error))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """With RAFTCHAOS_REQUIRE_ALL=1, fail a test that was skipped for any reason that `.ci/missing` does not list."""
+    report = yield
+    if report.skipped and isinstance(report.longrepr, tuple) and os.environ.get("RAFTCHAOS_REQUIRE_ALL") == "1":
+        _, _, reason = report.longrepr
+        if not _may_be_missing(reason.partition("this machine lacks ")[2]):
+            report.outcome = "failed"
+            report.longrepr = f"RAFTCHAOS_REQUIRE_ALL=1 allows no skipped test. {reason}"
+    return report
+
+
 def _may_be_missing(prerequisite: str) -> bool:
     lines = MAY_BE_MISSING.read_text().splitlines()
     return any(prerequisite.startswith(line.partition(":")[0]) for line in lines if line and not line.startswith("#"))
-
-
-@pytest.fixture(scope="session")
-def require() -> Callable[[bool, str], None]:
-    """Return `require(condition, what_to_install)`, which skips the test if the condition is false.
-
-    With RAFTCHAOS_REQUIRE_ALL=1 the test fails instead, unless `.ci/missing` lists the prerequisite.
-    """
-
-    def check(condition: bool, missing: str) -> None:
-        if condition:
-            return
-        if os.environ.get("RAFTCHAOS_REQUIRE_ALL") == "1" and not _may_be_missing(missing):
-            pytest.fail(f"this machine lacks {missing}")
-        pytest.skip(f"this machine lacks {missing}")
-
-    return check

@@ -9,8 +9,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.applications.client import Client
-from tests.applications.installation import find_program, install_from_conda_forge
+from tests.applications.installation import install_from_conda_forge
 from tests.applications.processes import ProcessGroup, free_port, is_listening
+from tests.support.requirements import find_program
 
 POSTGRESQL = "postgresql"
 REDIS = "redis"

@@ -1,4 +1,4 @@
-"""Install pinned packages from conda-forge, PyPI and npm into a cache, and find the programs that the system provides.
+"""Install pinned packages from conda-forge, PyPI and npm into a cache.
 
 Each installation has its own folder, whose name contains a hash of its pins. Changing a pin therefore installs anew.
 """
@@ -13,7 +13,8 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from tests.applications.processes import ProcessGroup, SuiteError
+from tests.applications.processes import ProcessGroup
+from tests.support.requirements import find_program
 
 PINS = Path(__file__).with_name("pins")
 _DEFAULT_CACHE = Path(__file__).parents[2] / "build" / "applications" / "cache"
@@ -36,28 +37,6 @@ SERVER_PACKAGES = {
     "valkey": ("valkey-server==9.1.0",),
 }
 """The conda-forge packages of the current servers that tests use beside Debian's older ones."""
-
-_INSTALL_COMMANDS = {
-    "git": "apt-get install git",
-    "initdb": "apt-get install postgresql",
-    "javac": "apt-get install default-jdk-headless",
-    "micromamba": "conda install --channel conda-forge micromamba (or see https://mamba.readthedocs.io)",
-    "node": "micromamba install --channel conda-forge nodejs=20",
-    "npm": "micromamba install --channel conda-forge nodejs=20",
-    "psql": "apt-get install postgresql-client",
-    "redis-server": "apt-get install redis-server",
-}
-
-
-def find_program(name: str) -> Path:
-    """Return the path of a program of the system, or raise a `SuiteError` that says how to install it."""
-    # Debian does not put PostgreSQL's server programs on the PATH.
-    postgresql_folders = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-    search_path = os.pathsep.join([os.environ["PATH"], *map(str, postgresql_folders)])
-    program = shutil.which(name, path=search_path)
-    if program is None:
-        raise SuiteError(f"{name} is missing. Install it with: {_INSTALL_COMMANDS[name]}")
-    return Path(program)
 
 
 def install_from_conda_forge(name: str, version: str) -> Path:

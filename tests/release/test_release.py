@@ -68,6 +68,8 @@ def runtime(container: Containerd) -> Containerd:
     return container
 
 
+@pytest.mark.root
+@pytest.mark.servers
 def test_the_image_runs_what_the_wheel_does(runtime: Containerd) -> None:
     def run(*arguments: str) -> str:
         command = ["ctr", "--address", runtime.socket, "run", "--rm", IMAGE, "release", *arguments]
@@ -110,6 +112,8 @@ def _running_image(runtime: Containerd, options: list[str], command: list[str]) 
         runtime.ctr("container", "rm", "stand-in")
 
 
+@pytest.mark.root
+@pytest.mark.servers
 def test_the_image_stands_in_for_that_of_toxiproxy(runtime: Containerd, tmp_path: Path) -> None:
     proxy = {"name": "web", "listen": "0.0.0.0:8666", "upstream": "127.0.0.1:8080"}
     proxies_url = "http://127.0.0.1:8474/proxies"

@@ -11,7 +11,8 @@ from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, PASSWO
 from tests.applications.client import Client, Page
 from tests.applications.dependencies import DATABASE_NAME, DATABASE_USER, POSTGRESQL, REDIS
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
-from tests.applications.installation import find_program, install_from_conda_forge
+from tests.applications.installation import install_from_conda_forge
+from tests.support.requirements import find_program
 
 VERSION = "1.25.5"
 _REPOSITORY = f"/api/v1/repos/{USER}/notes"

@@ -10,7 +10,8 @@ from tests.applications.application import PASSWORD, PASSWORD_SECRET, USER, Appl
 from tests.applications.client import Client, Page
 from tests.applications.dependencies import POSTGRESQL, REDIS, database_url
 from tests.applications.experiments import LEDGER_RECORD, Check, Ledger, experiments
-from tests.applications.installation import find_program, install_from_npm
+from tests.applications.installation import install_from_npm
+from tests.support.requirements import find_program
 
 _APPLICATION_ID_HEADER = {"X-Parse-Application-Id": "shop"}
 _ORDERS = "/parse/classes/Order"

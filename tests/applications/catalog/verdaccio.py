@@ -11,7 +11,8 @@ from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, PASSWO
 from tests.applications.client import Client, Page
 from tests.applications.dependencies import BUCKET, S3, S3_ENVIRONMENT
 from tests.applications.experiments import Check, experiments
-from tests.applications.installation import find_program, install_from_npm
+from tests.applications.installation import install_from_npm
+from tests.support.requirements import find_program
 
 _ACCOUNT = f"/-/user/org.couchdb.user:{USER}"
 _TARBALL = "/greeting/-/greeting-1.0.0.tgz"

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-import os
 import secrets
 import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+
+from tests.support.requirements import require_programs
 
 
 class Containerd:
@@ -55,11 +56,9 @@ class Containerd:
 
 
 @pytest.fixture
-def container(require: Callable[[bool, str], None]) -> Iterator[Containerd]:
+def container() -> Iterator[Containerd]:
     """Provide a running container, or skip the test if the machine cannot run one."""
-    require(os.geteuid() == 0, "the permission to run containers (run as root)")
-    for program, package in (("containerd", "containerd"), ("runc", "runc"), ("busybox", "busybox-static")):
-        require(shutil.which(program) is not None, f"{program} (install the package {package})")
+    require_programs("containerd", "runc", "busybox")
     folder = Path(tempfile.mkdtemp(prefix="rc-"))
     containerd = Containerd(folder)
     yield containerd

@@ -17,18 +17,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import pytest
-
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import find_program, require, require_programs
 
 
 @contextlib.contextmanager
 def running_server(folder: Path, port: int, *command: str) -> Iterator[str]:
     """Run a server for the duration of the block, and yield its address once it listens on `port`."""
-    program = shutil.which(command[0])
-    if program is None:
-        pytest.skip(f"needs {command[0]}")
+    program = find_program(command[0])
     with (folder / f"{port}.log").open("wb") as log:
         process = subprocess.Popen([program, *command[1:]], stdout=log, stderr=log, cwd=folder)
     try:
@@ -90,8 +87,7 @@ def postgres(
         primary: The port of a server of which this one is a standby.
     """
     bin_directories = [programs] if programs else sorted(Path("/usr/lib/postgresql").glob("*/bin"))
-    if not bin_directories:
-        pytest.skip("needs postgresql")
+    require(bool(bin_directories), "PostgreSQL: apt-get install postgresql")
     switch_user = ["setpriv", "--reuid=postgres", "--regid=postgres", "--clear-groups"] if os.getuid() == 0 else []
     if switch_user and programs:  # An installation may lie in a folder that only root can enter.
         switch_user += ["--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
@@ -145,8 +141,7 @@ def mariadb(folder: Path, *extra_options: str) -> Iterator[int]:
         own_temporary_folder,
         "--auth-root-authentication-method=normal",
     ]
-    if shutil.which(install_command[0]) is None:
-        pytest.skip("needs mariadb-server-core")
+    require_programs(install_command[0])
     subprocess.run([*install_command, "--skip-test-db"], check=True, capture_output=True)
     options = [
         f"--datadir={data}",

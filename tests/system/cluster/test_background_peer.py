@@ -89,6 +89,7 @@ def test_a_peer_starts_once_and_runs_until_the_printed_command_stops_it(laptop: 
     laptop.assert_refused("has a schedule, which needs a permanent peer", "raftchaos run nightly.yaml")
 
 
+@pytest.mark.servers
 def test_a_service_that_bypasses_its_proxy_is_reported_before_the_first_fault(laptop: Laptop) -> None:
     """A service that does use its proxy gets no warning, even if it had no traffic before the experiment."""
     port = free_port()

@@ -177,6 +177,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(folder)], check=True)
 
 
+@pytest.mark.root
 def test_a_peer_whose_disk_is_nearly_full_is_degraded_and_one_whose_disk_is_full_ends(
     small_disk: Path, cluster: Cluster
 ) -> None:

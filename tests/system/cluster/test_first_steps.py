@@ -11,7 +11,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -25,6 +25,7 @@ from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namesp
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Upstream, probe
+from tests.support.requirements import require
 from tests.support.services.order_service import PASSWORD, order_service
 from tests.support.services.real_servers import redis, running_server
 from tests.support.services.redis_backed_service import REDIS_BACKED_SERVICE
@@ -76,6 +77,7 @@ def simulate_new_machine(terminal: UserTerminal) -> None:
 
 
 @pytest.mark.timeout(1200)  # The test installs everything from the package index.
+@pytest.mark.servers
 def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
     demo, tests = shell_commands(page_section(README, "See it"))
     assert tests == "make test"
@@ -150,13 +152,14 @@ def test_doctor_does_not_report_the_ports_of_a_running_peer(terminal: UserTermin
 
 
 @pytest.fixture
-def two_hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
+def two_hosts() -> Iterator[TwoHosts]:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     hosts = TwoHosts()
     yield hosts
     hosts.close()
 
 
+@pytest.mark.root
 def test_a_service_in_a_container_reaches_its_proxies(terminal: UserTerminal, two_hosts: TwoHosts) -> None:
     """`here` is the machine, and `there` is the container, which has one port published by Docker.
 

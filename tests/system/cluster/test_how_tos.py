@@ -105,6 +105,7 @@ def test_the_tutorial(terminal: UserTerminal) -> None:
     assert survived < 1000 <= broke
 
 
+@pytest.mark.servers
 def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_path: Path) -> None:
     with redis(tmp_path) as port:
         terminal.ports["6379"] = str(port)
@@ -115,6 +116,7 @@ def test_a_service_that_keeps_working_without_redis(terminal: UserTerminal, tmp_
             assert "verdict passed" in follow_page(terminal, read_page("how-to/redis"))["no-cache"]
 
 
+@pytest.mark.servers
 def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTerminal) -> None:
     with postgres() as port:
         terminal.ports["5432"] = str(port)
@@ -125,6 +127,7 @@ def test_a_service_that_recovers_from_a_failover_of_postgresql(terminal: UserTer
             assert "verdict passed" in follow_page(terminal, read_page("how-to/postgresql"))["failover"]
 
 
+@pytest.mark.servers
 def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
     terminal: UserTerminal, nodes: list[Any]
 ) -> None:
@@ -153,7 +156,7 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
             client.close()
 
 
-@pytest.mark.skipif(not os.environ.get("RAFTCHAOS_SOAK"), reason="set RAFTCHAOS_SOAK=1")
+@pytest.mark.soak
 def test_a_service_that_keeps_working_while_kafka_leaders_move(
     terminal: UserTerminal, brokers: MockKafkaCluster
 ) -> None:
@@ -182,6 +185,7 @@ def test_a_chat_that_notices_a_truncated_response(terminal: UserTerminal) -> Non
     ("name", "upstream"),
     [("retries", "max_fails=0"), ("circuit-breaker", "max_fails=5 fail_timeout=8s")],
 )
+@pytest.mark.servers
 def test_nginx_with_retries(terminal: UserTerminal, tmp_path: Path, name: str, upstream: str) -> None:
     """The nginx server retries once, with or without a circuit breaker."""
     shop, payments, proxy = (terminal.ports[port] for port in ("8080", "9001", "9101"))
@@ -201,6 +205,8 @@ def test_nginx_with_retries(terminal: UserTerminal, tmp_path: Path, name: str, u
         assert "verdict passed" in output, output
 
 
+@pytest.mark.root
+@pytest.mark.servers
 def test_a_service_that_keeps_working_without_a_container(terminal: UserTerminal, container: Containerd) -> None:
     link = f"rc{container.name[:8]}"
     host_address = "198.18.7.1"

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import math
-import shutil
 import subprocess
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from prometheus_client.parser import text_string_to_metric_families
@@ -19,6 +18,7 @@ from tests.support.processes.cluster_driver import (
     orchestration,
     wait_until,
 )
+from tests.support.requirements import require_programs
 
 Samples = dict[str, dict[tuple[tuple[str, str], ...], float]]
 
@@ -82,9 +82,7 @@ def total(samples: Iterable[Samples], name: str, **labels: str) -> float:
     )
 
 
-def test_every_metric_is_exported_and_moves_with_an_experiment(
-    cluster: Cluster, shop: Shop, require: Callable[[bool, str], None]
-) -> None:
+def test_every_metric_is_exported_and_moves_with_an_experiment(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     steps = [
         {
@@ -149,7 +147,7 @@ def test_every_metric_is_exported_and_moves_with_an_experiment(
     names = {peer.name: f"GET /{peer.name}" for peer in survivors}
     for peer, samples in zip(survivors, after, strict=True):
         assert total([samples], "raftchaos_endpoint_affected_total", endpoint=names[peer.name]) >= delayed / 4
-    require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
+    require_programs("promtool")
     text = survivors[0].get("/metrics")
     promtool = subprocess.run(
         ["promtool", "check", "metrics"], input=text, capture_output=True, text=True, timeout=30, check=False

@@ -73,6 +73,7 @@ class Carts:
         self._connection = None
 
 
+@pytest.mark.servers
 def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
     raftchaos: Chaos, web: ProxyOpener, tmp_path: Path
 ) -> None:
@@ -100,6 +101,7 @@ def test_explore_finds_the_minimal_fault_sets_that_break_a_function(
     assert "prices.down + catalogue.down: HTTPError: HTTP Error 503" in str(failure.value)
 
 
+@pytest.mark.servers
 def test_a_dependency_behind_a_pooled_connection_is_explored(
     raftchaos: Chaos, web: ProxyOpener, tmp_path: Path
 ) -> None:
@@ -222,6 +224,7 @@ def test_faults_end_with_ctrl_c(raftchaos: Chaos, web: ProxyOpener) -> None:
     get(second)
 
 
+@pytest.mark.servers
 def test_resetting_an_idle_connection_counts_as_an_effect(raftchaos: Chaos, tmp_path: Path) -> None:
     with (
         redis(tmp_path) as port,

@@ -248,6 +248,7 @@ def test_a_killed_process_takes_its_faults_with_it(suite: pytest.Pytester, other
     assert remaining_processes(suite.path) == []
 
 
+@pytest.mark.servers
 def test_the_example(suite: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     shutil.copy(EXAMPLE, suite.path)
     with redis(suite.path) as cache, postgres() as database:

@@ -14,12 +14,13 @@ from tests.support.paths import CONSOLE_SOURCE
 from tests.support.processes.browser_driver import Browser, chromium
 from tests.support.processes.cluster_driver import Cluster, Shop
 from tests.support.processes.http_traffic import Upstream
+from tests.support.requirements import require_programs
 
 
 @pytest.fixture(scope="module")
-def packages(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Path:
+def packages(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Provide a copy of the console's source with its npm packages installed."""
-    require(shutil.which("npm") is not None, "npm (install the package npm)")
+    require_programs("npm")
     copy = tmp_path_factory.mktemp("page") / "source"
     shutil.copytree(CONSOLE_SOURCE, copy, ignore=shutil.ignore_patterns("node_modules"))
     subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--prefer-offline"], cwd=copy, check=True, timeout=280)
@@ -39,9 +40,9 @@ def shared_shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
 
 
 @pytest.fixture
-async def browser(require: Callable[[bool, str], None], tmp_path: Path) -> AsyncIterator[Browser]:
+async def browser(tmp_path: Path) -> AsyncIterator[Browser]:
     """Provide a browser, and assert at the end that it logged no errors."""
-    require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
+    require_programs("chromium")
     # The peers have their own CA.
     async with chromium(tmp_path / "profile", "--ignore-certificate-errors") as opened:
         yield opened

@@ -8,6 +8,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.console import ConsoleLinkFactory
 from tests.support.processes.browser_driver import Browser
@@ -356,6 +358,7 @@ async def test_a_confirmation_never_moves_to_a_proxy_of_the_same_name(
     browser.complaints.clear()  # Chromium logs every 503.
 
 
+@pytest.mark.servers
 async def test_commands_are_shown_without_their_values(
     cluster: Cluster, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
 ) -> None:

@@ -5,7 +5,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -15,6 +14,7 @@ import pytest
 
 from grafana.source.__main__ import built
 from tests.support.dashboards import lint
+from tests.support.requirements import require_programs
 
 PANELS = {
     (name.removeprefix("raftchaos-").removesuffix(".json"), panel["title"]): panel["targets"][0]["expr"]
@@ -34,9 +34,9 @@ def expression(dashboard: str, title: str) -> str:
 
 
 @pytest.fixture
-def check_panels(require: Callable[[bool, str], None], tmp_path: Path) -> Callable[..., None]:
+def check_panels(tmp_path: Path) -> Callable[..., None]:
     """Return a function that asserts what panels show for five minutes of series that are scraped every 5 s."""
-    require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
+    require_programs("promtool")
 
     def check(series: dict[str, str], expected: dict[tuple[str, str], Samples]) -> None:
         queries = [

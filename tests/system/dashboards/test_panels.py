@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-import shutil
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
@@ -14,6 +13,7 @@ from grafana.source.__main__ import FOLDER
 from raftchaos.telemetry.catalogue import METRICS
 from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
+from tests.support.requirements import require_programs
 from tests.system.dashboards.answers import answer_of
 from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
 from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
@@ -64,11 +64,9 @@ EMPTY_AT_FIRST = {
 
 
 @pytest.fixture(scope="module")
-def scraped(
-    tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]
-) -> Iterator[ScrapedScenario]:
+def scraped(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScrapedScenario]:
     """Provide three peers with a shop that were scraped every second during the scenario."""
-    require(shutil.which("prometheus") is not None, "prometheus (Debian: prometheus)")
+    require_programs("prometheus")
     if len(ATTEMPT_TIMES) == MAX_ATTEMPTS:
         # Each attempt takes minutes.
         pytest.fail("the scenario could not be run; see the first failures in this file")
@@ -79,6 +77,7 @@ def scraped(
 
 
 @pytest.mark.parametrize(("dashboard", "title"), PANELS)
+@pytest.mark.servers
 def test_a_panel_shows_what_happened(scraped: ScrapedScenario, dashboard: str, title: str) -> None:
     panel = next(panel for panel in lint.panels(DOCUMENTS[dashboard]) if panel["title"] == title)
     answer = scraped.answer(panel)
@@ -88,6 +87,7 @@ def test_a_panel_shows_what_happened(scraped: ScrapedScenario, dashboard: str, t
 
 
 @pytest.mark.parametrize("dashboard", sorted(DOCUMENTS))
+@pytest.mark.servers
 def test_the_first_experiment_fills_the_panels(scraped: ScrapedScenario, dashboard: str) -> None:
     running = f'raftchaos_task_status{{task="{scraped.record.tasks["slow"]}", status="running"}} == 1'
     last_times = [
@@ -105,6 +105,7 @@ def test_there_is_a_fact_for_each_panel() -> None:
 
 
 @pytest.mark.parametrize("dashboard", sorted(DOCUMENTS))
+@pytest.mark.servers
 def test_variables_and_annotations_have_values(scraped: ScrapedScenario, dashboard: str) -> None:
     document = DOCUMENTS[dashboard]
     record = scraped.record
@@ -117,6 +118,7 @@ def test_variables_and_annotations_have_values(scraped: ScrapedScenario, dashboa
         assert scraped.prometheus.range(scraped.expanded(annotation["expr"]), record.start, record.end)
 
 
+@pytest.mark.servers
 def test_every_metric_moves(scraped: ScrapedScenario) -> None:
     """Each metric has a numeric value, and each counter and histogram has counted something."""
     unchanged = []
@@ -129,6 +131,7 @@ def test_every_metric_moves(scraped: ScrapedScenario) -> None:
     assert set(unchanged) <= set(UNCHANGED), unchanged
 
 
+@pytest.mark.servers
 def test_the_rules_record_and_only_real_problems_alert(scraped: ScrapedScenario) -> None:
     def names(expression: str, label: str) -> set[str]:
         results = scraped.prometheus.range(expression, scraped.record.start, scraped.record.end)

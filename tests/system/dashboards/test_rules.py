@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -10,14 +9,16 @@ from pathlib import Path
 import pytest
 import yaml
 
+from tests.support.requirements import require_programs
+
 SHIPPED = Path(__file__).parents[3] / "deploy" / "prometheus"
 RULES = sorted((SHIPPED / "rules").glob("*.yml"))
 
 
 @pytest.fixture
-def promtool(require: Callable[[bool, str], None]) -> Callable[..., str]:
+def promtool() -> Callable[..., str]:
     """Return a function that runs `promtool`, asserts that it succeeds and returns its output."""
-    require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
+    require_programs("promtool")
 
     def run(*arguments: str) -> str:
         process = subprocess.run(["promtool", *arguments], capture_output=True, text=True, timeout=60)
@@ -41,8 +42,8 @@ def test_the_configuration_for_kubernetes_is_valid(promtool: Callable[..., str],
     promtool("check", "config", "--syntax-only", str(tmp_path / "prometheus.yml"))
 
 
-def test_the_alertmanager_example_pages_for_critical_alerts(require: Callable[[bool, str], None]) -> None:
-    require(shutil.which("amtool") is not None, "amtool (Debian: prometheus-alertmanager)")
+def test_the_alertmanager_example_pages_for_critical_alerts() -> None:
+    require_programs("amtool")
     rules = yaml.safe_load((SHIPPED / "rules" / "raftchaos-alerts.yml").read_text())
     severities = {rule["labels"]["severity"] for group in rules["groups"] for rule in group["rules"]}
     routes = {severity: _amtool("config", "routes", "test", f"severity={severity}") for severity in severities}

@@ -20,6 +20,8 @@ from tests.support.services import real_servers
 from tests.support.services.sql_clients import differences, run_sessions
 from tests.support.tls.server_certificates import write_certificate
 
+pytestmark = pytest.mark.servers
+
 CLIENTS = ("pymysql", "mysql-connector", "node-mysql2", "node-mysql2-prepared")
 SCHEMA = [
     "create database shop",

@@ -19,6 +19,8 @@ from tests.support.services import real_servers
 from tests.support.services.sql_clients import differences, run_sessions
 from tests.support.tls.server_certificates import write_certificate
 
+pytestmark = pytest.mark.servers
+
 SCHEMA = """create table orders (id serial); insert into orders default values; create table "my table" (id int);
     create table written (id int); create materialized view totals as select count(*) from orders;
     create function add() returns int language sql as 'insert into written values (1) returning id';

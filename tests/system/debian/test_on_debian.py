@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
 from typing import Final
 
 import pytest
 
+from tests.support.requirements import require
 from tests.system.debian import kernel
 from tests.system.debian.checks import CHECKS
 from tests.system.debian.machine import DebianMachine
@@ -20,7 +20,9 @@ ATTEMPTS: Final[Counter[str]] = Counter()
 
 @pytest.mark.timeout(TIMEOUT_SECONDS + 60)
 @pytest.mark.parametrize("check", CHECKS)
-def test_on_debian(check: str, require: Callable[[bool, str], None], request: pytest.FixtureRequest) -> None:
+@pytest.mark.root
+@pytest.mark.vm
+def test_on_debian(check: str, request: pytest.FixtureRequest) -> None:
     require(not kernel.missing(), kernel.missing())
     debian: DebianMachine = request.getfixturevalue("debian")
     ATTEMPTS[check] += 1

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
+
+from tests.support.requirements import require_programs
 
 ROOT = Path(__file__).parents[3]
 
 
-def test_the_site_is_whole_and_can_be_searched(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_the_site_is_whole_and_can_be_searched(tmp_path: Path) -> None:
     (line,) = re.findall(r"^\t\$\(BIN\)/python (-m sphinx .*) build/docs$", (ROOT / "Makefile").read_text(), re.M)
     site = tmp_path / "site"
     build = subprocess.run([sys.executable, *line.split(), site], cwd=ROOT, capture_output=True, text=True, check=False)
@@ -29,7 +29,7 @@ def test_the_site_is_whole_and_can_be_searched(tmp_path: Path, require: Callable
     for style in site.rglob("*.css"):
         assert not re.search(r"(?:@import|url\()\s*[\"']?(?:https?:)?//", style.read_text()), style
 
-    require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
+    require_programs("chromium")
     options = ["--headless", "--disable-gpu", f"--user-data-dir={tmp_path}/profile", "--virtual-time-budget=20000"]
     options += ["--no-sandbox"] * (os.geteuid() == 0)  # Chromium's sandbox does not work for root.
     arguments = [*options, "--dump-dom", f"{site.as_uri()}/search.html?q=retryAmplificationBelow"]

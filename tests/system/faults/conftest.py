@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from raftchaos.faults.runtime import capabilities
 from tests.support.host.disk_writer import DiskWriter
+from tests.support.requirements import require
 
 MEBI = 1024 * 1024
 
 
 @pytest.fixture
-def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Path]:
+def small_disk(tmp_path: Path) -> Iterator[Path]:
     """A dedicated file system of 200 MiB on a loop device."""
-    require(os.geteuid() == 0, "the permission to mount (run as root)")
     image = tmp_path / "image"
     folder = tmp_path / "disk"
     folder.mkdir()
@@ -36,7 +36,7 @@ def small_disk(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator
 
 
 @pytest.fixture
-def writer(small_disk: Path, require: Callable[[bool, str], None]) -> Iterator[tuple[Path, DiskWriter]]:
+def writer(small_disk: Path) -> Iterator[tuple[Path, DiskWriter]]:
     """A cgroup, and a process in it that writes to the small disk."""
     problem = capabilities.unsupported_reason(["ioController"])
     require(not problem, f"the io controller of cgroup v2: {problem}")

@@ -5,19 +5,20 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from tests.support.host.network_namespaces import missing_namespace_requirement
+from tests.support.requirements import require
 
 BENCHMARK = Path(__file__).parents[3] / "benchmarks" / "halt.py"
 FAULT_COUNT = "64"
 
 
 @pytest.mark.parametrize("end", ["halt", "all"])
-def test_many_faults_are_all_reverted(end: str, require: Callable[[bool, str], None]) -> None:
+@pytest.mark.root
+def test_many_faults_are_all_reverted(end: str) -> None:
     """The benchmark creates its own network, and gives up after a minute."""
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     command = [sys.executable, str(BENCHMARK), "--faults", FAULT_COUNT, "--ends", end]

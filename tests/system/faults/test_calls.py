@@ -108,6 +108,7 @@ def database(postgres_port: int, orders: object) -> Iterator[RecordingProxy]:
         yield proxy
 
 
+@pytest.mark.servers
 def test_the_trace_of_psycopg(database: RecordingProxy) -> None:
     """The connection and its prepared statement are older than the recording."""
     with connect(database.port, prepare_threshold=0, application_name="shop") as connection:
@@ -142,6 +143,7 @@ def test_the_trace_of_psycopg(database: RecordingProxy) -> None:
 @pytest.mark.parametrize(
     ("kind", "committed"), [("lose_reply", [1, 2]), ("reset_peer", [1]), ("postgresql_error", [1])]
 )
+@pytest.mark.servers
 def test_the_second_commit_fails(
     database: RecordingProxy, orders: Callable[[], list[int]], kind: str, committed: list[int], in_pipeline: bool
 ) -> None:
@@ -163,6 +165,7 @@ def test_the_second_commit_fails(
             assert orders() == [1, 3]
 
 
+@pytest.mark.servers
 async def test_a_read_of_asyncpg_is_refused(database: RecordingProxy) -> None:
     database.record(
         fault("postgresql_error", error="query_canceled", call={"name": "SELECT orders", "number": 2, "count": 1})
@@ -187,6 +190,7 @@ async def test_a_read_of_asyncpg_is_refused(database: RecordingProxy) -> None:
     ]
 
 
+@pytest.mark.servers
 def test_a_reply_is_lost_within_tls(database: RecordingProxy, orders: Callable[[], list[int]]) -> None:
     database.record()
     with contextlib.closing(connect(database.port, "require", autocommit=True)) as connection:
@@ -202,6 +206,7 @@ def test_a_reply_is_lost_within_tls(database: RecordingProxy, orders: Callable[[
     ]
 
 
+@pytest.mark.servers
 def test_the_trace_of_redis(tmp_path: Path) -> None:
     with (
         real_servers.redis(tmp_path) as port,
@@ -227,6 +232,7 @@ def test_the_trace_of_redis(tmp_path: Path) -> None:
     assert recorded.client.library.startswith("redis-py")
 
 
+@pytest.mark.servers
 def test_the_new_faults_through_a_peer(raftchaos: Chaos, tmp_path: Path) -> None:
     """A client that retries counts twice after a lost reply, and gets past a half-open connection."""
     with (
@@ -248,6 +254,7 @@ def test_the_new_faults_through_a_peer(raftchaos: Chaos, tmp_path: Path) -> None
         assert client.get("visits") == b"3"
 
 
+@pytest.mark.servers
 def test_mariadb(tmp_path: Path) -> None:
     with real_servers.mariadb(tmp_path) as port, contextlib.closing(RecordingProxy(port)) as proxy:
         proxy.record()

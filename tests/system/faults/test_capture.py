@@ -6,11 +6,10 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -20,7 +19,10 @@ from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.processes.capture_driver import PROGRAM
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.processes.http_traffic import Upstream
+from tests.support.requirements import require_programs
 from tests.support.services.real_servers import postgres, running_server
+
+pytestmark = pytest.mark.root
 
 UNPRIVILEGED_USER = 65534
 AS_UNPRIVILEGED_USER = ("setpriv", f"--reuid={UNPRIVILEGED_USER}", f"--regid={UNPRIVILEGED_USER}", "--clear-groups")
@@ -46,9 +48,8 @@ table ip test {{
 
 
 @pytest.fixture
-def home(require: Callable[[bool, str], None]) -> Iterator[Path]:
+def home() -> Iterator[Path]:
     """A folder of the unprivileged user, with the settings of a peer that `raftchaos exec` starts."""
-    require(os.geteuid() == 0, "root, to become another user")
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "chaos").mkdir()
@@ -74,11 +75,9 @@ def run_exec(home: Path, prefix: Sequence[str], arguments: Sequence[str], text: 
     return result.stdout, dict(re.findall(r'to (\S+) go through the proxy "(.+)"', result.stderr))
 
 
-def test_real_clients_of_an_unprivileged_user_are_captured(
-    home: Path, upstream: Upstream, require: Callable[[bool, str], None]
-) -> None:
-    for program in ("redis-cli", "psql", "curl", "node", "java"):
-        require(shutil.which(program) is not None, program)
+@pytest.mark.servers
+def test_real_clients_of_an_unprivileged_user_are_captured(home: Path, upstream: Upstream) -> None:
+    require_programs("redis-cli", "psql", "curl", "node", "java")
     (home / "Client.java").write_text(JAVA)
     redis_port = free_port()
     redis_options = ("--port", str(redis_port), "--unixsocket", f"{home}/redis.sock", "--save", "")
@@ -104,8 +103,8 @@ def test_real_clients_of_an_unprivileged_user_are_captured(
     assert list(proxies.values()) == ["redis", "redis-2", "postgresql", *(f"localhost:{port}" for port in web_ports)]
 
 
-def test_only_named_hosts_and_published_ports_are_captured(home: Path, require: Callable[[bool, str], None]) -> None:
-    require(shutil.which("nft") is not None, "nftables")
+def test_only_named_hosts_and_published_ports_are_captured(home: Path) -> None:
+    require_programs("nft")
     named_host, other_host = TwoHosts.THERE
     calls = [
         (["connect", named_host, TALKING_PORT], "proxied"),

@@ -23,6 +23,8 @@ from raftchaos.model.api.temporary_proxies import DatabaseProtocol, TemporaryPro
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.services.real_servers import mariadb, postgres
 
+pytestmark = pytest.mark.servers
+
 TIMEOUT_SECONDS = 30
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import shutil
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -24,8 +23,11 @@ from redis.retry import Retry
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos, UntouchedFault
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import require, require_programs
 from tests.support.services import real_servers
 from tests.support.tls.server_certificates import write_certificate
+
+pytestmark = pytest.mark.servers
 
 
 def outcome(call: Callable[..., Any], *arguments: Any) -> Any:
@@ -37,10 +39,10 @@ def outcome(call: Callable[..., Any], *arguments: Any) -> Any:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Callable[..., str]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., str]:
     """A function that runs a script with ioredis and node-postgres, and returns its output."""
     folder = tmp_path_factory.mktemp("node")
-    require(shutil.which("npm") is not None, "npm")
+    require_programs("npm")
     install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, "ioredis@6", "pg@8"]
     process = subprocess.run(install, capture_output=True, text=True, timeout=100)
     require(process.returncode == 0, f"ioredis and pg from npm: {process.stderr[-500:]}")

@@ -16,6 +16,8 @@ from raftchaos.testing.chaos import Chaos, Proxy
 from tests.support.services.real_servers import mariadb, postgres
 from tests.support.services.real_servers import redis as redis_server
 
+pytestmark = pytest.mark.servers
+
 
 @pytest.fixture
 def cache(raftchaos: Chaos, tmp_path: Path) -> Iterator[tuple[Proxy, redis.Redis]]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import ssl
 import subprocess
@@ -11,7 +10,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib.util import find_spec
 from pathlib import Path
@@ -22,6 +21,7 @@ import pytest
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.requirements import require, require_programs
 
 HOSTNAME = socket.gethostname()
 """The only name other than `localhost` that this machine is sure to resolve."""
@@ -178,9 +178,9 @@ class Client:
 
 
 @pytest.fixture(scope="module")
-def modules(require: Callable[[bool, str], None]) -> Iterator[Path]:
+def modules() -> Iterator[Path]:
     """A folder with axios that all users may read."""
-    require(shutil.which("npm") is not None, "npm")
+    require_programs("npm")
     with tempfile.TemporaryDirectory() as folder:
         os.chmod(folder, 0o755)
         install = ["npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder, "axios"]
@@ -189,19 +189,15 @@ def modules(require: Callable[[bool, str], None]) -> Iterator[Path]:
         yield Path(folder, "node_modules")
 
 
-@pytest.fixture(params=["this user", "another user"])
-def clients(
-    request: Any, cluster: Cluster, modules: Path, require: Callable[[bool, str], None]
-) -> Iterator[dict[str, Client]]:
+@pytest.fixture(params=["this user", pytest.param("another user", marks=pytest.mark.root)])
+def clients(request: Any, cluster: Cluster, modules: Path) -> Iterator[dict[str, Client]]:
     """The clients by name, all running as the current user or all as an unprivileged one."""
-    for program in ("curl", "node", "java", "kubectl"):
-        require(shutil.which(program) is not None, program)
+    require_programs("curl", "node", "java", "kubectl")
     for module in CLIENTS:
         require(find_spec(module) is not None, module)
     user: dict[str, Any] = {}
     if request.param == "another user":
         user = {"user": OTHER_USER, "group": OTHER_USER, "extra_groups": []}
-        require(os.geteuid() == 0, "root, to become another user")
         import_check = subprocess.run([sys.executable, "-c", "import raftchaos"], cwd=PROJECT, check=False, **user)
         require(import_check.returncode == 0, "a project folder that all users may read")
     java = Path("/tmp") / f"raftchaos-test-{os.getpid()}.java"

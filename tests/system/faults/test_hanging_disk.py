@@ -26,6 +26,8 @@ from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import boot_clock
 from raftchaos.faults.reaper.pid_watch import process_start_time, read_stat
 
+pytestmark = pytest.mark.root
+
 REVERT_BOUND_SECONDS = limits.REVERT_BUDGET + 1.0
 """Everything is reverted within `REVERT_BUDGET` of the lease's end. The extra second allows for a busy machine."""
 

@@ -26,6 +26,7 @@ from tests.support.processes.peer_failures import (
     start_fault_task,
     unreverted_runs,
 )
+from tests.support.requirements import require
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 MEBI = 1024 * 1024
@@ -117,7 +118,7 @@ class Victims:
 
 
 @pytest.fixture
-def victims(tmp_path: Path, cluster: Cluster, require: Callable[[bool, str], None]) -> Iterator[Victims]:
+def victims(tmp_path: Path, cluster: Cluster) -> Iterator[Victims]:
     """Two processes, a folder, and a command that the peers of the cluster may run."""
     require(bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)")
     targets = Victims(tmp_path)

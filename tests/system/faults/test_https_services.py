@@ -6,9 +6,8 @@ import contextlib
 import http.client
 import json
 import random
-import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.identity.unix_socket import find_socket
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
+from tests.support.requirements import require_programs
 from tests.support.tls.server_certificates import write_certificate
 
 SERVICE_SCRIPT = """
@@ -44,8 +44,8 @@ PROXY_PORT = free_port()
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, require: Callable[[bool, str], None]) -> Iterator[Cluster]:
-    require(shutil.which("node") is not None, "node")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    require_programs("node")
     folder = tmp_path_factory.mktemp("https")
     server_certificate = folder / "own.pem"
     client = folder / "client.pem"

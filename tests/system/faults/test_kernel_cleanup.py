@@ -17,6 +17,9 @@ from tests.support.host.disk_writer import DiskWriter
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, command_line_of, orchestration, wait_until
 from tests.support.processes.peer_failures import HELPER_MODULES, PEER_FAILURES, unreverted_runs
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.root
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 SERVER_IPV4 = TwoHosts.THERE[0]
@@ -77,9 +80,7 @@ class KernelTargets:
 
 
 @pytest.fixture
-def stage(
-    small_disk: Path, writer: tuple[Path, DiskWriter], require: Callable[[bool, str], None]
-) -> Iterator[KernelTargets]:
+def stage(small_disk: Path, writer: tuple[Path, DiskWriter]) -> Iterator[KernelTargets]:
     """The network link and the writer."""
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     require(not capabilities.check_requirement("netem"), "netem in the kernel")

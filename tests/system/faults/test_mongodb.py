@@ -24,9 +24,12 @@ from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.state.coverage import Miss, MissCause
 from raftchaos.onboarding.clusters import detect_clusters
 from raftchaos.testing.chaos import Chaos, Proxy
-from tests.applications.installation import find_program, install_from_npm, install_server
+from tests.applications.installation import install_from_npm, install_server
 from tests.applications.processes import ProcessGroup, free_port, is_listening, wait_until
 from tests.support.proxy.process_driver import spare_ports
+from tests.support.requirements import find_program
+
+pytestmark = pytest.mark.servers
 
 NODE_CLIENT = Path(__file__).parents[2] / "support" / "services" / "mongodb_client.js"
 VARYING_FIELDS = ("$clusterTime", "operationTime", "topologyVersion")

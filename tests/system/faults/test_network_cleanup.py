@@ -18,6 +18,9 @@ from tests.support.processes.peer_failures import (
     start_fault_task,
     unreverted_runs,
 )
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.root
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 SERVER_IPV4, SERVER_IPV6 = TwoHosts.THERE
@@ -68,7 +71,7 @@ class Wire:
 
 
 @pytest.fixture
-def wire(require: Callable[[bool, str], None]) -> Iterator[Wire]:
+def wire() -> Iterator[Wire]:
     """Two hosts."""
     missing = missing_namespace_requirement()
     require(not missing, missing)

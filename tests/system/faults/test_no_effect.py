@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +18,7 @@ from tests.support.host.network_namespaces import TwoHosts, missing_namespace_re
 from tests.support.host.target_processes import TargetProcesses
 from tests.support.processes.proxy_streams import inject
 from tests.support.proxy.process_driver import ProxyProcessDriver
+from tests.support.requirements import require
 
 SERVER_IPV4 = TwoHosts.THERE[0]
 PACKET_FAULTS: dict[str, dict[str, Any]] = {
@@ -68,7 +69,7 @@ async def test_no_client(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
+def hosts() -> Iterator[TwoHosts]:
     """Two hosts."""
     missing = missing_namespace_requirement()
     require(not missing, missing)
@@ -78,7 +79,8 @@ def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
 
 
 @pytest.mark.parametrize("kind", PACKET_FAULTS)
-async def test_no_packet(hosts: TwoHosts, tmp_path: Path, kind: str, require: Callable[[bool, str], None]) -> None:
+@pytest.mark.root
+async def test_no_packet(hosts: TwoHosts, tmp_path: Path, kind: str) -> None:
     missing = capabilities.unsupported_reason(FAULTS[kind].needs)
     require(not missing, missing)
     fault = FaultDriver(kind, {"namespace": {"name": hosts.here}, **PACKET_FAULTS[kind]}, tmp_path)
@@ -107,9 +109,7 @@ async def test_no_process_any_more(stage: TargetProcesses, tmp_path: Path, kind:
 
 
 @pytest.mark.parametrize("kind", PROGRAM_FAULTS)
-async def test_a_program_that_does_nothing(
-    stage: TargetProcesses, tmp_path: Path, kind: str, require: Callable[[bool, str], None]
-) -> None:
+async def test_a_program_that_does_nothing(stage: TargetProcesses, tmp_path: Path, kind: str) -> None:
     require(
         kind != "clock_offset" or bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)"
     )

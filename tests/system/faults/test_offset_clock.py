@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import shutil
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -14,12 +13,13 @@ from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.stress import process_tree
 from tests.support.host.fault_driver import FaultDriver, boot_time
+from tests.support.requirements import require
 
 CLOCK_SCRIPT = '#!/bin/sh\nwhile :; do date +%s > "$1.new"; mv "$1.new" "$1"; sleep 0.1; done\n'
 
 
 @pytest.fixture
-def plugins(tmp_path: Path, require: Callable[[bool, str], None]) -> Path:
+def plugins(tmp_path: Path) -> Path:
     """A plug-in folder with a command that keeps recording the time."""
     require(bool(capabilities.faketime_library()), "libfaketime (install the package libfaketime)")
     folder = tmp_path / "plugins"

@@ -21,8 +21,9 @@ from typing import Any, NamedTuple
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
-from tests.applications.installation import find_program, install_from_npm, install_from_pypi
+from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
+from tests.support.requirements import find_program
 from tests.support.services import provider_sdks
 from tests.support.services.forward_proxy import forward_proxy, serving
 from tests.support.services.provider_sdks.stand_in import TEXT, WORDS, ProviderStandIn

@@ -18,12 +18,16 @@ import pika
 import pytest
 
 from raftchaos.testing.chaos import Chaos
-from tests.applications.installation import find_program, install_from_npm
+from tests.applications.installation import install_from_npm
 from tests.support.processes.cluster_driver import wait_until
+from tests.support.requirements import find_program
 from tests.support.services.amqp_clients import AMQPLIB_CLIENT, PIKA_CLIENT
 from tests.support.services.rabbitmq import RabbitMq, rabbitmq
 
-pytestmark = pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated:DeprecationWarning")
+pytestmark = [
+    pytest.mark.servers,
+    pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated:DeprecationWarning"),
+]
 
 TIMEOUT_SECONDS = 30
 every_client = pytest.mark.parametrize("library", ["pika", "amqplib"])

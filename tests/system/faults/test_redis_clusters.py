@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
-import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
@@ -20,7 +19,10 @@ from raftchaos.onboarding.experiments import plan_proxies
 from raftchaos.testing.chaos import Chaos
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.proxy.process_driver import spare_ports
+from tests.support.requirements import require_programs
 from tests.support.services.redis_cluster import LOOPBACK, nodes, redis_port, start_redis
+
+pytestmark = pytest.mark.servers
 
 __all__ = ["nodes"]  # a fixture
 
@@ -47,8 +49,7 @@ const clients = process.argv[1] === "cluster"
 def node_clients(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., list[int]]:
     """A function that writes through a proxy with ioredis and node-redis, and returns the ports they connected to."""
     folder = tmp_path_factory.mktemp("node")
-    if shutil.which("npm") is None:
-        pytest.skip("needs npm")
+    require_programs("npm")
     install = ["npm", "install", "--no-audit", "--prefer-offline", "--ignore-scripts", *NODE_CLIENTS]
     (folder / "package.json").write_text('{"private": true}')
     subprocess.run(install, cwd=folder, check=True, capture_output=True, timeout=100)

@@ -20,10 +20,13 @@ from raftchaos.proxy.protocols.redis.codec import ReplyReader
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag, parse_command_table
 from raftchaos.subprocesses.local_peer import free_port
 from raftchaos.testing.chaos import Chaos
-from tests.applications.installation import find_program, install_from_npm, install_server
+from tests.applications.installation import install_from_npm, install_server
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.protocols.redis_wire import redis_command
+from tests.support.requirements import find_program
 from tests.support.services.real_servers import running_server
+
+pytestmark = pytest.mark.servers
 
 LOOPBACK = "127.0.0.1"
 PRODUCTS = ("debian", "redis", "valkey")

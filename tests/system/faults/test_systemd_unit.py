@@ -9,7 +9,7 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -17,6 +17,7 @@ import pytest
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
+from tests.support.requirements import require
 
 PROJECT = Path(__file__).parents[3]
 UNITS = Path("/run/systemd/system")
@@ -93,7 +94,7 @@ def unit_property(name: str) -> str:
 
 
 @pytest.fixture
-def service(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Service]:
+def service(tmp_path: Path) -> Iterator[Service]:
     """The installed and started unit."""
     require(UNITS.is_dir(), "systemd as the first process")
     require(not Path("/var/lib/raftchaos").exists(), "a machine that has no peer of its own as a service")
@@ -106,7 +107,7 @@ def service(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Se
 
 
 @pytest.fixture
-def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
+def hosts() -> Iterator[TwoHosts]:
     """Two connected hosts."""
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     two_hosts = TwoHosts()
@@ -114,6 +115,7 @@ def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
     two_hosts.close()
 
 
+@pytest.mark.root
 def test_the_unit_starts_and_reverts_what_a_killed_peer_leaves(hosts: TwoHosts, service: Service) -> None:
     service.wait_ready()
     before = hosts.look()

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,7 @@ import pytest
 
 from tests.support.processes.cluster_driver import Cluster, free_port
 from tests.support.processes.toxiproxy_driver import ToxiproxyDriver, ask, connect, hangs_up, refuses, relays, timed
+from tests.support.requirements import require, require_programs
 
 NODE_CLIENT = "toxiproxy-node-client@4.1.0"
 NODE_SCRIPT = """
@@ -152,8 +152,8 @@ def test_toxiproxy_python(api: ToxiproxyDriver) -> None:
     assert refuses(port)
 
 
-def test_toxiproxy_node_client(api: ToxiproxyDriver, require: Callable[[bool, str], None], tmp_path: Path) -> None:
-    require(shutil.which("node") is not None and shutil.which("npm") is not None, "nodejs and npm")
+def test_toxiproxy_node_client(api: ToxiproxyDriver, tmp_path: Path) -> None:
+    require_programs("node", "npm")
     version = subprocess.run(["node", "--version"], capture_output=True, text=True, check=True, timeout=30).stdout
     require(int(version.strip().lstrip("v").partition(".")[0]) >= 18, "nodejs of release 18 or later")
     folder = tmp_path / "node"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 
@@ -11,12 +11,11 @@ from tests.support.processes.http_traffic import Upstream
 from tests.support.real_kubernetes.api_server import KubernetesApi
 from tests.support.real_kubernetes.control_plane import missing_program_requirement
 from tests.support.real_kubernetes.operator_driver import OperatorDriver
+from tests.support.requirements import require
 
 
 @pytest.fixture(scope="session")
-def operator(
-    require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[OperatorDriver]:
+def operator(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OperatorDriver]:
     require(not missing_program_requirement(), missing_program_requirement())
     root = tmp_path_factory.mktemp("kubernetes")
     api = KubernetesApi(root)

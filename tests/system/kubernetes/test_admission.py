@@ -14,6 +14,8 @@ from tests.support.processes.cluster_driver import ApiError, run_raftchaos, wait
 from tests.support.real_kubernetes.api_server import CUSTOM_API_PATH, RESOURCES
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource
 
+pytestmark = pytest.mark.servers
+
 Json = dict[str, Any]
 
 PROBLEM = re.compile(r"spec\.\S+: found .*?(?=; correct the file|$)", re.MULTILINE)

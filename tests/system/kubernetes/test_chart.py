@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -11,12 +10,15 @@ import yaml
 
 from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 from tests.support.real_kubernetes.control_plane import missing_program_requirement, program
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.servers
 
 CHART = str(DEPLOY.parent / "helm" / "raftchaos")
 
 
 @pytest.fixture(autouse=True)
-def _require_helm(require: Callable[[bool, str], None]) -> None:
+def _require_helm() -> None:
     require(not missing_program_requirement(), missing_program_requirement())
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from raftchaos.subprocesses.local_peer import free_port
@@ -11,6 +12,8 @@ from raftchaos.telemetry.catalogue.operator import METRICS
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.api_server import RESOURCES
 from tests.support.real_kubernetes.operator_driver import NO_TARGETS_SPEC, OperatorDriver, experiment_resource
+
+pytestmark = pytest.mark.servers
 
 Json = dict[str, Any]
 

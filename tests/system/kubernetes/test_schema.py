@@ -16,6 +16,8 @@ from tests.support.processes.cluster_driver import ApiError
 from tests.support.real_kubernetes.operator_driver import OperatorDriver, experiment_resource
 from tests.support.real_kubernetes.schema_bounds import BoundaryCase, boundary_cases
 
+pytestmark = pytest.mark.servers
+
 Json = dict[str, Any]
 
 STEP = {"name": "a", "scenario": "latency"}

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from raftchaos import limits
 from tests.support.processes.virtual_machine import GuestMessage
+from tests.support.requirements import require
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
 TIMEOUT_SECONDS = 400.0
@@ -19,7 +19,8 @@ FAULT_SECONDS = 6
 
 
 @pytest.mark.timeout(1_300)
-def test_setting_the_clock_changes_nothing(require: Callable[[bool, str], None], tmp_path: Path) -> None:
+@pytest.mark.root
+def test_setting_the_clock_changes_nothing(tmp_path: Path) -> None:
     require(not missing(), missing())
     disk = make_disk(tmp_path / "disk")
     with VirtualMachine(tmp_path / "machine", disk, "tests.system.power.guest", "clock") as machine:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from tests.support.requirements import require
 from tests.system.power.virtual_machine import VirtualMachine, make_disk, missing
 
 GUEST = "tests.system.power.guest"
@@ -18,7 +18,8 @@ WRITES = {"cluster": 150, "single": 50}
 
 
 @pytest.mark.timeout(1_300)
-def test_acknowledged_writes_survive_a_power_cut(require: Callable[[bool, str], None], tmp_path: Path) -> None:
+@pytest.mark.root
+def test_acknowledged_writes_survive_a_power_cut(tmp_path: Path) -> None:
     require(not missing(), missing())
     disk = make_disk(tmp_path / "disk")
     answered = tmp_path / "answered"

@@ -13,6 +13,7 @@ from tests.support.services.real_servers import nginx
 
 
 @pytest.mark.parametrize(("depth", "taken"), [(7, "long queue"), (3, "short queue")])
+@pytest.mark.servers
 def test_the_depth_of_a_queue_decides(cluster: Cluster, tmp_path: Path, depth: int, taken: str) -> None:
     port = free_port()
     listen = free_port()

@@ -95,6 +95,7 @@ def results_of(view: dict[str, Any]) -> list[tuple[bool | None, str, dict[str, A
     return [(result["held"], result["reason"]["code"], result["reason"]["facts"]) for result in assertions]
 
 
+@pytest.mark.servers
 def test_a_sound_worker_passes_without_waiting_for_the_time_limit(peer_cluster: Cluster, redis_port: int) -> None:
     proxy, port = add_proxy(peer_cluster, redis_port)
     done_file = peer_cluster.root / "plugins" / "sound.log"
@@ -123,6 +124,7 @@ def test_a_sound_worker_passes_without_waiting_for_the_time_limit(peer_cluster: 
     wait_until(lambda: not any("produce" in command_line_of(child) for child in children()), 30, "the producer ends")
 
 
+@pytest.mark.servers
 def test_each_defect_of_a_worker_or_a_producer_is_named(peer_cluster: Cluster, redis_port: int, tmp_path: Path) -> None:
     plugins = peer_cluster.root / "plugins"
     with contextlib.ExitStack() as stack:
@@ -158,6 +160,7 @@ def test_each_defect_of_a_worker_or_a_producer_is_named(peer_cluster: Cluster, r
 
 
 @pytest.mark.parametrize(("producer", "text"), [("chatty", 'printed "connected"'), ("sh", "cannot be started")])
+@pytest.mark.servers
 def test_no_fault_begins_without_a_working_producer(
     peer_cluster: Cluster, redis_port: int, producer: str, text: str
 ) -> None:
@@ -171,6 +174,7 @@ def test_no_fault_begins_without_a_working_producer(
 
 
 @pytest.mark.parametrize("behavior", ["sound", "stranding"])
+@pytest.mark.servers
 def test_the_fixture_counts_jobs(raftchaos: Chaos, redis_port: int, tmp_path: Path, behavior: str) -> None:
     done_file = tmp_path / "done"
     is_sound = behavior == "sound"

@@ -79,6 +79,7 @@ def nginx(tmp_path: Path) -> Iterator[str]:
         yield f"https://localhost:{port}"
 
 
+@pytest.mark.servers
 def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     trusted = {"url": f"{nginx}/health", "caFile": str(tmp_path / "cert.pem")}
     body = {"jsonPath": "$.status", "equals": "up"}
@@ -94,6 +95,7 @@ def test_nginx_over_tls(nginx: str, tmp_path: Path) -> None:
     assert probe_failure("http", {**trusted, "url": nginx}) == UnexpectedStatus(503, ("2xx",))
 
 
+@pytest.mark.servers
 def test_answers_are_read_as_a_browser_reads_them(nginx: str, tmp_path: Path) -> None:
     """Some servers compress a response although the client did not request it."""
     state = b'{"state": "ok"}'
@@ -225,6 +227,7 @@ async def test_an_alert_that_is_pending_again_and_again_is_reported(prometheus: 
             await asyncio.sleep(0.2)
 
 
+@pytest.mark.servers
 def test_a_server_that_is_not_a_monitoring_system_proves_nothing(nginx: str) -> None:
     server = {"url": f"{nginx}/health", "verify": False}
     failure = probe_failure("prometheus", {**server, "query": "up"}, equals=1)

@@ -53,6 +53,7 @@ def load_of(url: str) -> LoadParameters:
 
 
 @pytest.mark.parametrize("login", LOGINS)
+@pytest.mark.servers
 async def test_rows_of_postgresql(database: int, login: str) -> None:
     url = f"postgresql://{login}:p%40ss@127.0.0.1:{database}/postgres?sslmode=require"
     corruption = """delete from raftchaos_ledger where number = 3;
@@ -66,6 +67,7 @@ async def test_rows_of_postgresql(database: int, login: str) -> None:
     assert failure.cause.error.startswith("28P01 password authentication failed")
 
 
+@pytest.mark.servers
 async def test_a_password_that_saslprep_rejects_logs_in_as_with_libpq() -> None:
     with real_servers.postgres(logins="host all app 127.0.0.1/32 scram-sha-256\n") as port:
         wait_until(lambda: _sql(port, "select 1"), 60, "PostgreSQL accepts connections")
@@ -75,6 +77,7 @@ async def test_a_password_that_saslprep_rejects_logs_in_as_with_libpq() -> None:
 
 
 @pytest.mark.parametrize("login", ["", "requirepass secret"])
+@pytest.mark.servers
 async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
     port = free_port()
     with real_servers.redis(tmp_path) as primary, redis.Redis(port=primary) as client:
@@ -87,6 +90,7 @@ async def test_a_redis_behind_a_sentinel(tmp_path: Path, login: str) -> None:
         assert client.ttl(client.keys()[0]) > 3600
 
 
+@pytest.mark.servers
 async def test_a_redis_with_tls(tmp_path: Path) -> None:
     port = free_port()
     (certificate, key) = write_certificate(tmp_path)
@@ -98,6 +102,7 @@ async def test_a_redis_with_tls(tmp_path: Path) -> None:
         assert failure == NothingToVerify(StoreTlsFailed("self-signed certificate"))
 
 
+@pytest.mark.servers
 async def test_a_redis_cluster_redirects_to_the_owner_of_the_list(tmp_path: Path) -> None:
     """All slots belong to a different node than the one that the load names."""
     options = ["--cluster-enabled", "yes", "--cluster-config-file", "{}.conf", "--save", ""]
@@ -147,6 +152,7 @@ async def test_a_producer_of_kafka_writes_twice_after_a_lost_answer(raftchaos: C
             ]
 
 
+@pytest.mark.servers
 def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, database: int) -> None:
     """A replica is promoted while its primary still accepts writes, as Sentinel does it. PostgreSQL loses nothing."""
     with (

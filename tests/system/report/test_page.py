@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Callable
 from pathlib import Path
 
 from raftchaos.report import render_reports
 from tests.support.processes.browser_driver import chromium
 from tests.support.report import experiment_reports
+from tests.support.requirements import require_programs
 
 CHARTS = "[...document.querySelectorAll('svg.chart')].map((one) => Math.round(one.getBoundingClientRect().width))"
 CURVES = "[...document.querySelectorAll('svg.chart')].map((one) => one.querySelectorAll('path.curve').length)"
 VERDICT = "document.getElementById('verdict').innerText"
 
 
-async def test_a_person_reads_verdict_and_charts(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
-    require(shutil.which("chromium") is not None, "chromium (install the package chromium)")
+async def test_a_person_reads_verdict_and_charts(tmp_path: Path) -> None:
+    require_programs("chromium")
     page = tmp_path / "report.html"
     page.write_text(render_reports(experiment_reports.failed_report(), form="html"))
     async with chromium(tmp_path / "profile") as browser:

@@ -12,6 +12,7 @@ import pytest
 
 from raftchaos.model.scan.results import CheckName, Need, ScanResult
 from raftchaos.subprocesses.local_peer import free_port
+from tests.support.requirements import require, require_programs
 from tests.support.services.real_servers import running_server
 from tests.support.services.sample_shops.catalog import (
     PAYMENTS,
@@ -33,10 +34,9 @@ CHECKS_THAT_MAY_NEED_NO_TRIAL = (CheckName.DUPLICATE_WRITE, CheckName.LATENCY_AM
 
 
 @pytest.fixture
-def scan_all_shops(tmp_path: Path, require: Callable[[bool, str], None]) -> ScanAllShops:
+def scan_all_shops(tmp_path: Path) -> ScanAllShops:
     """Provide a function that scans the shops side by side, since a scan mostly waits."""
-    require(shutil.which("npm") is not None, "npm (install the package npm)")
-    require(shutil.which("javac") is not None, "javac (install the package default-jdk-headless)")
+    require_programs("npm", "javac")
     require(all(map(Path.exists, JARS)), "the packages libpostgresql-jdbc-java and libhikaricp-java")
 
     def scan_all(*, repaired: bool) -> dict[SampleShop, ScanResult]:
@@ -52,6 +52,7 @@ def scan_all_shops(tmp_path: Path, require: Callable[[bool, str], None]) -> Scan
 
 
 @pytest.mark.timeout(300)  # The first run also installs the libraries of the shops.
+@pytest.mark.servers
 def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShops) -> None:
     mistakes = [
         f"{shop.language}: {mistake}"
@@ -62,6 +63,7 @@ def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShop
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.servers
 def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops) -> None:
     for shop, result in scan_all_shops(repaired=True).items():
         assert find_mistakes(result, ()) == [], shop.language
@@ -88,6 +90,7 @@ def test_a_test_command_is_scanned(tmp_path: Path) -> None:
     assert not mistakes, "\n".join(mistakes)
 
 
+@pytest.mark.servers
 def test_a_running_service_is_scanned_through_configured_proxies(tmp_path: Path) -> None:
     requests = ("GET /product", "GET /account", "POST /checkout")
     with running_dependencies(tmp_path) as ports:

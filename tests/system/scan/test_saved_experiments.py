@@ -7,6 +7,8 @@ import contextlib
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
+import pytest
+
 from raftchaos.subprocesses.local_peer import LoggedProcess, PeerProcess
 from tests.support.services.sample_shops.deployment import ShopCommand, running_dependencies, shop_command
 
@@ -58,6 +60,7 @@ async def run_experiment(folder: Path, text: str, shop: ShopCommand, warm_up_pat
             await service.stop()
 
 
+@pytest.mark.servers
 async def test_the_experiment_of_a_finding_fails_until_the_weakness_is_fixed(tmp_path: Path) -> None:
     """These two checks are expressed by assertions that count the calls which a fault has affected."""
     warm_up_paths = {"duplicate-write": "/rates", "retry-storm": "/offers"}

@@ -23,6 +23,8 @@ from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis
 from tests.support.services.sample_shops.scans import running_peer
 
+pytestmark = pytest.mark.servers
+
 _MAX_SCAN_SECONDS = 120
 
 

@@ -8,7 +8,6 @@ import socket
 import ssl
 import subprocess
 import time
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -16,6 +15,7 @@ from cryptography import x509
 
 from raftchaos.identity.certificates import load_certificates, validity_of
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
+from tests.support.requirements import require_programs
 from tests.support.secure_cluster import curl, write_trusted_cas
 
 
@@ -131,10 +131,8 @@ def test_keys_that_others_may_read_are_refused_with_what_to_type(cluster: Cluste
     wait_until(peer.ready, 20, "it starts once the key is private")
 
 
-def test_curl_and_openssl_see_tls_13_only_and_the_right_chain(
-    cluster: Cluster, require: Callable[[bool, str], None]
-) -> None:
-    require(shutil.which("curl") is not None and shutil.which("openssl") is not None, "curl and openssl")
+def test_curl_and_openssl_see_tls_13_only_and_the_right_chain(cluster: Cluster) -> None:
+    require_programs("curl", "openssl")
     peer = cluster.start(1)["node-1"]
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     status, body = curl(peer, trusted)

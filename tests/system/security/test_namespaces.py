@@ -6,7 +6,7 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -47,9 +47,8 @@ class NamespacedPeer(PeerProcess):
 
 
 @pytest.fixture
-def peers(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[list[NamespacedPeer]]:
+def peers(tmp_path: Path) -> Iterator[list[NamespacedPeer]]:
     """Provide three peers that have not started, each in its own namespace."""
-    require(os.geteuid() == 0, "root, to make network namespaces")
     namespaced_peers = [NamespacedPeer(f"node-{part}", tmp_path, f"rc-same-{os.getpid()}-{part}") for part in "abc"]
     for peer in namespaced_peers:
         subprocess.run(["ip", "netns", "add", peer.namespace], check=True)
@@ -60,6 +59,7 @@ def peers(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[list
         subprocess.run(["ip", "netns", "del", peer.namespace], check=True)
 
 
+@pytest.mark.root
 def test_a_command_reaches_the_peer_of_its_own_namespace_and_no_other(peers: list[NamespacedPeer]) -> None:
     first, second, never_started = peers
     first.start()

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+from tests.support.requirements import require_programs
 from tests.support.secure_cluster import assert_join_refused, create_join_token
 
 
@@ -139,10 +138,8 @@ def two_peers(cluster: Cluster, own_ca: OwnCa, token: Path) -> tuple[PeerProcess
     return first, second
 
 
-def test_peers_with_certificates_of_ones_own_ca(
-    cluster: Cluster, tmp_path: Path, require: Callable[[bool, str], None]
-) -> None:
-    require(shutil.which("openssl") is not None, "openssl")
+def test_peers_with_certificates_of_ones_own_ca(cluster: Cluster, tmp_path: Path) -> None:
+    require_programs("openssl")
     own_ca = OwnCa(tmp_path)
     first, second = two_peers(cluster, own_ca, tmp_path / "token")
     assert not list((first.data / "identity").glob("authority-*"))
@@ -158,10 +155,8 @@ def test_peers_with_certificates_of_ones_own_ca(
     assert_join_refused(second, f"chmod 600 {key}")
 
 
-def test_peers_join_by_token_where_an_intermediate_ca_signs(
-    cluster: Cluster, tmp_path: Path, require: Callable[[bool, str], None]
-) -> None:
-    require(shutil.which("openssl") is not None, "openssl")
+def test_peers_join_by_token_where_an_intermediate_ca_signs(cluster: Cluster, tmp_path: Path) -> None:
+    require_programs("openssl")
     own_ca = OwnCa(tmp_path)
     own_ca.use_intermediate()
     two_peers(cluster, own_ca, tmp_path / "token")

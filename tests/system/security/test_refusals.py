@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import os
-import shutil
 import socket
 import ssl
 import struct
@@ -24,6 +23,7 @@ from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import LENGTH_PREFIX
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
+from tests.support.requirements import require_programs
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
 from tests.system.torture.machines import build_wall_clock
 
@@ -31,11 +31,9 @@ YEAR = 365 * 86_400
 
 
 @pytest.fixture
-def clock(
-    tmp_path: Path, require: Callable[[bool, str], None], monkeypatch: pytest.MonkeyPatch
-) -> Callable[[int], None]:
+def clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[int], None]:
     """Return a function that offsets the wall clock of peers that start afterwards, in seconds."""
-    require(shutil.which("cc") is not None, "a C compiler")
+    require_programs("cc")
     library = build_wall_clock(tmp_path)
 
     def set_offset(seconds: int) -> None:
@@ -203,10 +201,8 @@ OTHER_SITES = [
 ]
 
 
-def test_pages_of_other_sites_are_refused_even_with_a_good_token(
-    cluster: Cluster, require: Callable[[bool, str], None]
-) -> None:
-    require(shutil.which("curl") is not None, "curl")
+def test_pages_of_other_sites_are_refused_even_with_a_good_token(cluster: Cluster) -> None:
+    require_programs("curl")
     peer = cluster.start(1)["node-1"]
     trusted = write_trusted_cas(peer, cluster.root / "ca.pem")
     token = peer.post("/api/v1/tokens", {"name": "ci", "role": "admin"})["token"].partition("@")[0]

@@ -7,15 +7,14 @@ from __future__ import annotations
 
 import os
 import secrets
-import shutil
 import threading
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftchaos import limits
+from tests.support.requirements import require, require_programs
 from tests.system.torture.checkers import check
 from tests.system.torture.environment import PEERS, TortureEnvironment
 from tests.system.torture.history import ABSENT, FINAL, PROCESSES, RULES, History
@@ -30,12 +29,9 @@ SECONDS = MINUTES * 60 or 100.0
 
 
 @pytest.fixture
-def environment(require: Callable[[bool, str], None]) -> Any:
+def environment() -> Any:
     """Provide five ready peers."""
-    require(os.geteuid() == 0, "the rights of root: run this test as root, for network namespaces and mounts")
-    needed = {"ip": "iproute2", "tc": "iproute2", "nft": "nftables", "cc": "gcc", "mkfs.ext4": "e2fsprogs"}
-    for program, package in needed.items():
-        require(shutil.which(program) is not None, f"the command {program}: apt-get install {package}")
+    require_programs("ip", "tc", "nft", "cc", "mkfs.ext4")
     require(Path("/usr/include/dlfcn.h").exists(), "the headers of the C library: apt-get install libc6-dev")
     require(Path("/dev/loop-control").exists(), "loop devices")
     with TortureEnvironment() as started:
@@ -44,6 +40,7 @@ def environment(require: Callable[[bool, str], None]) -> Any:
 
 @pytest.mark.timeout(SECONDS + 600)
 @pytest.mark.flaky(reruns=0)  # A broken guarantee is a bug, even if it holds in the next run.
+@pytest.mark.root
 def test_every_guarantee_holds_under_torture(environment: TortureEnvironment) -> None:
     schedule = draw(SEED, SECONDS, range(1, PEERS + 1))
     print(f"\ntorture with {schedule}", flush=True)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import os
-from collections.abc import Callable
+
+import pytest
 
 from raftchaos.faults.network import nftables
 from raftchaos.faults.network.ruleset import TABLE_PREFIX, PacketMatch, RuleSpec, drop_action, render_rules
@@ -12,8 +12,8 @@ from tests.system.torture.network import Network, inside, run
 from tests.system.torture.traffic import rules_in_force
 
 
-def test_a_partition_is_seen_while_it_is_on(require: Callable[[bool, str], None]) -> None:
-    require(os.geteuid() == 0, "the rights of root, for network namespaces")
+@pytest.mark.root
+def test_a_partition_is_seen_while_it_is_on() -> None:
     table = f"{TABLE_PREFIX}seen"
     name = "partition_1"
     rules = render_rules(RuleSpec(table, name, "a partition", PacketMatch(ports=((1, 1),)), drop_action(100)), 60.0)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
+from tests.support.requirements import require_programs
 from tests.system.verdicts.entries import entries
 from tests.system.verdicts.runner import EntryResult, play
 
@@ -22,14 +21,15 @@ CHOSEN = (
 
 
 @pytest.fixture(scope="module")
-def plays(require: Callable[[bool, str], None]) -> Iterator[Mapping[str, Future[EntryResult]]]:
-    require(os.getuid() == 0, "root, for network namespaces")
-    require(all(map(shutil.which, ("nginx", "redis-server"))), "nginx and redis")
+def plays() -> Iterator[Mapping[str, Future[EntryResult]]]:
+    require_programs("nginx", "redis-server")
     with ThreadPoolExecutor(len(CHOSEN)) as pool:
         yield {name: pool.submit(play, name) for name in CHOSEN}
 
 
 @pytest.mark.parametrize("name", CHOSEN)
+@pytest.mark.root
+@pytest.mark.servers
 def test_the_verdict_is_right_and_explained(plays: Mapping[str, Future[EntryResult]], name: str) -> None:
     entry = entries()[name]
     played = plays[name].result()

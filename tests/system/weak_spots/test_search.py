@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.system.weak_spots.shops import mistakes, search
 
 
+@pytest.mark.servers
 def test_all_weak_spots_are_found_and_nothing_else(tmp_path: Path) -> None:
     pages = "product/7", "checkout"
     findings = search(tmp_path, "weak", pages, seconds=180)

@@ -10,7 +10,7 @@ import socket
 import ssl
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -29,6 +29,7 @@ from raftchaos.model.scan.untouched import UntouchedReason
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer
+from tests.support.requirements import require
 from tests.support.services.forward_proxy import forward_proxy, serving
 
 TIMEOUT_SECONDS = 60
@@ -120,7 +121,7 @@ async def run_client(
 
 
 @pytest.fixture(autouse=True)
-def _mount_namespaces(require: Callable[[bool, str], None]) -> None:
+def _mount_namespaces() -> None:
     unshare = subprocess.run(["unshare", "--map-root-user", "--mount", "true"], capture_output=True, check=False)
     require(unshare.returncode == 0, "user namespaces")
 

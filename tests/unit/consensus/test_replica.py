@@ -128,6 +128,7 @@ def few_files(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(tmp_path)], check=True)
 
 
+@pytest.mark.root
 async def test_a_peer_without_free_inodes_postpones_its_snapshot(
     few_files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

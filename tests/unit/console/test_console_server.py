@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import subprocess
 from collections.abc import AsyncIterator
@@ -144,7 +143,7 @@ async def test_a_page_of_another_site_is_refused(console: RunningConsole) -> Non
         assert response.status == 403
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
+@pytest.mark.root
 async def test_another_local_user_is_refused_even_with_the_link(console: RunningConsole) -> None:
     link = console.server.link()
     code = (

@@ -165,7 +165,7 @@ def test_files_that_other_users_could_change_are_not_run(stage: PluginFolder) ->
         stage.fault.resolve(stage.parameters, NODE)
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder away")
+@pytest.mark.root
 def test_a_folder_that_other_users_could_replace_is_not_used(stage: PluginFolder) -> None:
     assert stage.fault.resolve(stage.parameters, NODE) == (TARGET,)
     home = stage.folder.parent

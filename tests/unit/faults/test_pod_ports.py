@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -30,10 +28,10 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.waiting import until
 
 
+@pytest.mark.root
 async def test_a_fault_that_begins_as_the_last_one_ends_has_a_proxy(
-    data_dir: Path, monkeypatch: pytest.MonkeyPatch, require: Callable[[bool, str], None]
+    data_dir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    require(os.geteuid() == 0, "the rights of root")
     monkeypatch.setattr(target_resolver, "resolve_namespaces", lambda _parameters, _pods: [netns.own_namespace()])
     proxy = ProxySupervisor(data_dir / "proxy", SystemClock())
     host = Host(proxy=proxy, data_dir=data_dir)

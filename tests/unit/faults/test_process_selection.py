@@ -292,7 +292,7 @@ def test_a_pid_file_that_is_a_fifo_is_refused_at_once(tmp_path: Path) -> None:
         selector.read_pid_file(str(tmp_path / "pid"))
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to others")
+@pytest.mark.root
 def test_a_pid_file_of_a_user_names_only_what_that_user_may_signal(tmp_path: Path) -> None:
     (tmp_path / "run").mkdir()
     file = tmp_path / "run" / "pid"

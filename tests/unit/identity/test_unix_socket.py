@@ -162,13 +162,12 @@ def test_a_peer_with_a_full_backlog_still_counts_as_listening(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("mode", "is_accepted"), [(0o400, True), (0o440, True), (0o444, False), (0o420, False)])
+@pytest.mark.root
 def test_a_group_may_read_the_secret_that_root_gives_to_another_user(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: int, is_accepted: bool
 ) -> None:
     file = tmp_path / "tls.key"
     file.write_text("secret")
-    if file.stat().st_uid != 0:
-        pytest.skip("only root can make a file of root")
     file.chmod(mode)
     monkeypatch.setattr(private_files.os, "geteuid", lambda: 1000)
     with (

@@ -34,6 +34,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "-l", str(tmp_path)], check=True)
 
 
+@pytest.mark.root
 def test_a_shortage_of_inodes_is_reported_before_they_run_out(small_disk: Path) -> None:
     health = make_disk_health(small_disk)
     assert health.problems() == []
@@ -47,6 +48,7 @@ def test_a_shortage_of_inodes_is_reported_before_they_run_out(small_disk: Path) 
     health.close()
 
 
+@pytest.mark.root
 def test_a_disk_that_has_become_read_only_is_reported(small_disk: Path) -> None:
     health = make_disk_health(small_disk)
     subprocess.run(["mount", "-o", "remount,ro", str(small_disk)], check=True)
@@ -54,6 +56,7 @@ def test_a_disk_that_has_become_read_only_is_reported(small_disk: Path) -> None:
     health.close()
 
 
+@pytest.mark.root
 def test_a_full_disk_is_reported(small_disk: Path) -> None:
     health = make_disk_health(small_disk)
     (small_disk / "filler").write_bytes(bytes(2 * limits.MIN_FREE_DISK_BYTES + 2**20))

@@ -140,7 +140,7 @@ def test_the_ports_of_the_peer_are_closed_by_all_their_addresses(host: str) -> N
             start_connect(host, port, ProbePolicy(blocked_ports=frozenset([port])))
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a machine another address")
+@pytest.mark.root
 def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() -> None:
     """The kernel then uses the first address as the source."""
     code = """if True:
@@ -158,7 +158,7 @@ def test_the_ports_of_the_peer_are_closed_by_a_second_address_of_an_interface() 
     assert printed_with_addresses(code, "192.0.2.1", "192.0.2.2").split() == 3 * ["closed"]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a machine another address")
+@pytest.mark.root
 def test_a_link_local_address_is_closed_unless_the_operator_allows_it() -> None:
     code = """if True:
         import socket

@@ -8,7 +8,7 @@ import hashlib
 import ssl
 import sys
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -114,9 +114,7 @@ async def tls_proxy(folder: Path) -> AsyncIterator[TlsProxy]:
 
 
 @pytest.mark.parametrize("problem", CLIENT_ERRORS)
-def test_clients_report_the_injected_certificate_problem(
-    tmp_path: Path, require: Callable[[bool, str], None], problem: str
-) -> None:
+def test_clients_report_the_injected_certificate_problem(tmp_path: Path, problem: str) -> None:
     async def check() -> None:
         async with tls_proxy(tmp_path) as proxy:
             proxy.inject(problem=problem)

@@ -6,7 +6,6 @@ A connection that ends at an awkward moment is not leaked, and one that fails le
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import time
 from collections.abc import Sequence
@@ -51,7 +50,7 @@ async def _open_connections(clients: int) -> int:
     return remaining
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a connection away")
+@pytest.mark.root
 def test_proxied_connections_are_not_owned_by_root() -> None:
     """The service on loopback asks the kernel who owns a connection, as the console does."""
 

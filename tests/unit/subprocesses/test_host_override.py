@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -12,6 +10,7 @@ import pytest
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.subprocesses.host_override import _override_hosts
 from raftchaos.subprocesses.trust_stores import _extend_java_keystore
+from tests.support.requirements import require_programs
 
 
 def test_only_the_named_hosts_are_overridden() -> None:
@@ -26,10 +25,8 @@ def test_only_the_named_hosts_are_overridden() -> None:
 
 
 @pytest.mark.parametrize("before", ["JKS", "PKCS12"])
-def test_java_reads_its_store_with_and_without_the_usual_password(
-    tmp_path: Path, require: Callable[[bool, str], None], before: str
-) -> None:
-    require(shutil.which("keytool") is not None, "keytool (install a JDK)")
+def test_java_reads_its_store_with_and_without_the_usual_password(tmp_path: Path, before: str) -> None:
+    require_programs("keytool")
     store = tmp_path / "cacerts"
     (_, public), (_, first), (_, second) = (create_server_certificate([name]) for name in ("public", "first", "second"))
     file = tmp_path / "first.pem"

@@ -81,7 +81,7 @@ def test_the_system_call_filter_alone_blocks_everything(told: AttackOptions, use
     assert run_attack(told)["got"] == []
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give others to a process")
+@pytest.mark.root
 def test_capabilities_that_a_container_drops_are_reported() -> None:
     command = [
         "setpriv",

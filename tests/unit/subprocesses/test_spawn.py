@@ -95,7 +95,7 @@ def test_programs_are_found_only_in_directories_that_other_users_cannot_write(
     assert spawn.find_program("nft") != program
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.root
 def test_a_folder_of_another_user_is_not_searched_for_programs(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (theirs / "bin").mkdir()
     (theirs / "bin" / "nft").symlink_to(theirs / "nft")
@@ -108,7 +108,7 @@ def test_a_folder_of_another_user_is_not_searched_for_programs(theirs: Path, mon
     )
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a link away")
+@pytest.mark.root
 def test_a_link_of_another_user_is_not_searched_for_programs(theirs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (theirs / "good").mkdir()
     (theirs / "good" / "nft").symlink_to("/bin/true")

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import math
-import shutil
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -33,6 +31,7 @@ from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.exposition import MetricsExporter
 from raftchaos.telemetry.live_events import LiveEvents
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
+from tests.support.requirements import require_programs
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
 
@@ -404,8 +403,8 @@ def test_a_large_cluster_stays_below_the_bound_that_is_stated(counts: PeerCounte
     assert len(text) < 1024 * 1024
 
 
-def test_promtool_takes_the_exposition(metrics: MetricsExporter, require: Callable[[bool, str], None]) -> None:
-    require(shutil.which("promtool") is not None, "promtool (Debian: prometheus)")
+def test_promtool_takes_the_exposition(metrics: MetricsExporter) -> None:
+    require_programs("promtool")
     promtool = subprocess.run(
         ["promtool", "check", "metrics"], input=metrics.text(), capture_output=True, text=True, timeout=30, check=False
     )

@@ -6,7 +6,7 @@ disciplines.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +15,7 @@ import pytest
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.host.network_observations import FaultFactory
+from tests.support.requirements import require
 
 HOST_TABLE = """
 table inet of_the_host {
@@ -26,7 +27,7 @@ table inet of_the_host {
 
 
 @pytest.fixture
-def hosts(require: Callable[[bool, str], None]) -> Iterator[TwoHosts]:
+def hosts() -> Iterator[TwoHosts]:
     """Two connected hosts. The host `here` has an nftables table of its own."""
     missing = missing_namespace_requirement()
     require(not missing, missing)

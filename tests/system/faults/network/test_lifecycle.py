@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -16,6 +15,9 @@ from raftchaos.model.state.resolved import Pod
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.root
 
 # ---- reverting
 
@@ -159,7 +161,7 @@ async def test_a_fault_on_all_traffic_requires_disarming_self_harm(hosts: TwoHos
     assert hosts.look() == before
 
 
-def test_the_peer_is_not_cut_off_from_its_own_cluster(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_the_peer_is_not_cut_off_from_its_own_cluster(tmp_path: Path) -> None:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     cluster = ("192.0.2.7:7480", "192.0.2.7:7481", "[2001:db8::7]:7481")
     for parameters in ({"hosts": "192.0.2.0/24"}, {"ports": [80, 7481]}, {"localPorts": "7000-7999"}):

@@ -24,6 +24,8 @@ from raftchaos.threads import Batcher
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, measure_network
 
+pytestmark = pytest.mark.root
+
 TABLE = "raftchaos_many"
 NAMES = [f"partition_{number:03}" for number in range(300)]
 """More names than fit into one transaction."""

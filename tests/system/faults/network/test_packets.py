@@ -13,6 +13,8 @@ from tests.support.host.fault_driver import boot_time
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
 
+pytestmark = pytest.mark.root
+
 # ---- partitions
 
 

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import os
-import shutil
-from collections.abc import Callable
-
 import pytest
 
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, orchestration
+from tests.support.requirements import require_programs
 
 
 class PeerWithoutNetAdmin(PeerProcess):
@@ -19,11 +16,9 @@ class PeerWithoutNetAdmin(PeerProcess):
 
 
 @pytest.mark.parametrize("coordination", ["parallel", "leaderAssigned"])
-def test_the_refusal_names_the_capability(
-    cluster: Cluster, require: Callable[[bool, str], None], coordination: str
-) -> None:
-    require(os.geteuid() == 0, "root, to start a peer without one of its permissions")
-    require(shutil.which("setpriv") is not None, "setpriv (install the package util-linux)")
+@pytest.mark.root
+def test_the_refusal_names_the_capability(cluster: Cluster, coordination: str) -> None:
+    require_programs("setpriv")
     peer = cluster.peers["node-1"] = PeerWithoutNetAdmin("node-1", cluster.root).start()
     cluster.wait_ready()
     step = {"name": "s", "scenario": "partition", "durationSeconds": 5, "parameters": {"hosts": "192.0.2.1"}}

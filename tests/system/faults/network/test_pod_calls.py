@@ -38,6 +38,8 @@ from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until
 
+pytestmark = pytest.mark.root
+
 PAY = "api.pay.example"
 MAIL = "api.mail.example"
 OTHER = "other.example"

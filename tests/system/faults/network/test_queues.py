@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +13,9 @@ from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.netem_checks import NetemChecks
 from tests.support.host.network_namespaces import PORT, TwoHosts, missing_namespace_requirement
 from tests.support.host.network_observations import SERVER_IPV4, SERVER_IPV6, FaultFactory, connects, measure_network
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.root
 
 
 async def test_outgoing_traffic_is_limited_to_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
@@ -100,12 +102,12 @@ async def test_the_interface_is_chosen_by_the_route_to_the_hosts(hosts: TwoHosts
 
 
 @pytest.mark.parametrize("check", NetemChecks.NAMES)
-async def test_netem(hosts: TwoHosts, tmp_path: Path, require: Callable[[bool, str], None], check: str) -> None:
+async def test_netem(hosts: TwoHosts, tmp_path: Path, check: str) -> None:
     require(not capabilities.check_requirement("netem"), "netem in the kernel")
     await getattr(NetemChecks(hosts, tmp_path), check)()
 
 
-def test_without_netem_an_alternative_is_suggested(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_without_netem_an_alternative_is_suggested(tmp_path: Path) -> None:
     require(not missing_namespace_requirement(), missing_namespace_requirement())
     problem = FaultDriver("network_delay", {}, tmp_path).fault.unsupported_reason()
     if capabilities.check_requirement("netem"):

@@ -7,7 +7,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
@@ -16,6 +16,7 @@ import pytest
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.target_processes import SLEEPER_SCRIPT, TargetProcesses
+from tests.support.requirements import require
 from tests.support.waiting import until
 
 
@@ -91,7 +92,7 @@ def test_only_commands_that_the_operator_allows_run(stage: TargetProcesses, tmp_
 
 
 @pytest.fixture
-def unit(require: Callable[[bool, str], None]) -> Iterator[str]:
+def unit() -> Iterator[str]:
     """The name of a running systemd service."""
     require(Path("/run/systemd/system").is_dir(), "systemd as the first process")
     name = f"raftchaos-test-{os.getpid()}.service"

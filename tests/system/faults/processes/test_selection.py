@@ -6,7 +6,6 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import psutil
@@ -15,6 +14,7 @@ import pytest
 from raftchaos.errors import NotFound, Refused
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.target_processes import TargetProcesses, process_state, target_name
+from tests.support.requirements import require
 from tests.support.services.containerd import Containerd, container
 from tests.support.waiting import until
 
@@ -90,7 +90,7 @@ def test_a_pattern_that_matches_the_peer_is_refused(name: str, stage: TargetProc
     assert process_state(child) in "RS"
 
 
-def test_kernel_threads_are_never_selected(tmp_path: Path, require: Callable[[bool, str], None]) -> None:
+def test_kernel_threads_are_never_selected(tmp_path: Path) -> None:
     require(psutil.pid_exists(2) and psutil.Process(2).name() == "kthreadd", "a host's own processes (no container)")
     with pytest.raises(NotFound, match="only threads of the kernel"):
         FaultDriver("process_kill", {"name": "kthreadd"}, tmp_path).resolve()
@@ -125,9 +125,9 @@ print(oldest_pid(reversed(started)))
 """
 
 
-def test_the_first_process_of_a_container_may_have_a_higher_pid(require: Callable[[bool, str], None]) -> None:
+@pytest.mark.root
+def test_the_first_process_of_a_container_may_have_a_higher_pid() -> None:
     """PIDs wrap around after the highest one."""
-    require(os.geteuid() == 0, "root")
     command = [
         "unshare",
         "--pid",
@@ -144,10 +144,8 @@ def test_the_first_process_of_a_container_may_have_a_higher_pid(require: Callabl
 @pytest.mark.parametrize(
     ("name", "capability"), [("process_kill", "CAP_KILL"), ("file_descriptors", "CAP_SYS_RESOURCE")]
 )
-def test_a_missing_capability_is_named(
-    name: str, capability: str, stage: TargetProcesses, tmp_path: Path, require: Callable[[bool, str], None]
-) -> None:
-    require(os.geteuid() == 0, "the permission to become another user (run as root)")
+@pytest.mark.root
+def test_a_missing_capability_is_named(name: str, capability: str, stage: TargetProcesses, tmp_path: Path) -> None:
     child = stage.start()
     process = subprocess.run(
         [sys.executable, "-c", UNPRIVILEGED_SCRIPT, name],
@@ -163,6 +161,7 @@ def test_a_missing_capability_is_named(
 # ---- containers
 
 
+@pytest.mark.root
 async def test_the_processes_of_a_container(container: Containerd, tmp_path: Path) -> None:
     selector = {"container": container.name[:12]}
     first = f"process:{container.pid}"

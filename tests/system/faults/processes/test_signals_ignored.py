@@ -58,6 +58,7 @@ async def test_only_a_signal_with_an_effect_counts(does: str, name: str, touched
         process.communicate()
 
 
+@pytest.mark.root
 async def test_the_first_process_of_a_container_has_no_default_actions(tmp_path: Path) -> None:
     if os.geteuid():
         pytest.skip("the permission to make namespaces (run as root)")

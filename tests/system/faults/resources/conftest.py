@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import subprocess
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import psutil
@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.stressor_processes import StressorFaultFactory, stressor_pids
+from tests.support.requirements import require
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ async def make(tmp_path: Path) -> AsyncIterator[StressorFaultFactory]:
 
 
 @pytest.fixture(params=["ours", "stress-ng"])
-def by(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, require: Callable[[bool, str], None]) -> str:
+def by(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
     """The implementation of the stressor: the built-in workers or stress-ng."""
     lookup = psutil.Popen(["sh", "-c", "command -v stress-ng"], stdout=subprocess.PIPE)
     stress_ng_path = lookup.communicate()[0].decode().strip()

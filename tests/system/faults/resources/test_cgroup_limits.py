@@ -16,6 +16,9 @@ import pytest
 
 from raftchaos.core.evaluation.fault_coverage import shortfall
 from tests.support.host.stressor_processes import MEBIBYTE
+from tests.support.requirements import require
+
+pytestmark = pytest.mark.root
 
 ROOT = Path("/sys/fs/cgroup")
 V1 = not (ROOT / "cgroup.controllers").exists()
@@ -34,7 +37,7 @@ CgroupFactory = Callable[..., Path]
 
 
 @pytest.fixture
-def limited(require: Callable[[bool, str], None]) -> Iterator[CgroupFactory]:
+def limited() -> Iterator[CgroupFactory]:
     """A function that creates a limited cgroup and nested cgroups in it, and returns the innermost."""
     cgroups: list[Path] = []
 

@@ -23,9 +23,8 @@ from tests.support.waiting import until
 
 
 @pytest.fixture
-def mounted(tmp_path: Path, require: Callable[[bool, str], None]) -> Iterator[Callable[..., Path]]:
+def mounted(tmp_path: Path) -> Iterator[Callable[..., Path]]:
     """A function that mounts a file system on a new folder."""
-    require(os.geteuid() == 0, "the permission to mount (run as root)")
     mount_points: list[Path] = []
 
     def mount(*arguments: str) -> Path:
@@ -64,6 +63,7 @@ async def test_the_disk_of_the_host_or_the_peer_is_filled_only_if_self_harm_is_d
     assert (await disarmed.revert())["reached"] >= 8 * MEBIBYTE
 
 
+@pytest.mark.root
 async def test_an_overlay_counts_as_the_disk_below_it(
     tmp_path: Path, small_disk: Path, mounted: Callable[..., Path]
 ) -> None:
@@ -77,6 +77,7 @@ async def test_an_overlay_counts_as_the_disk_below_it(
     FaultDriver("disk_fill", {"path": str(overlay)}, tmp_path).resolve()
 
 
+@pytest.mark.root
 def test_a_file_system_in_a_file_has_no_more_space_than_the_disk_below(mounted: Callable[..., Path]) -> None:
     """Filling the file system grows its image file until the underlying disk is full."""
     below = mounted("-t", "tmpfs", "-o", "size=300M", "none")
@@ -88,6 +89,7 @@ def test_a_file_system_in_a_file_has_no_more_space_than_the_disk_below(mounted: 
     assert filesystems.free_bytes(str(inside)) < 200 * MEBIBYTE
 
 
+@pytest.mark.root
 async def test_the_default_is_a_fixed_size(mounted: Callable[..., Path], make: StressorFaultFactory) -> None:
     if psutil.virtual_memory().available < 4 * 1024 * MEBIBYTE:
         pytest.skip("4 GiB of memory")
@@ -102,6 +104,7 @@ async def test_the_default_is_a_fixed_size(mounted: Callable[..., Path], make: S
     assert (await fault.revert())["reached"] == 1024 * MEBIBYTE
 
 
+@pytest.mark.root
 async def test_percent_is_what_df_shows(
     tmp_path: Path, mounted: Callable[..., Path], make: StressorFaultFactory
 ) -> None:
@@ -119,6 +122,7 @@ def df_percent(folder: Path) -> int:
 
 
 @pytest.mark.parametrize("name", ["disk_fill", "disk_io_load"])
+@pytest.mark.root
 async def test_a_disk_without_free_inodes_is_refused(
     name: str, tmp_path: Path, mounted: Callable[..., Path], make: StressorFaultFactory
 ) -> None:
@@ -129,6 +133,7 @@ async def test_a_disk_without_free_inodes_is_refused(
         make(name, path=str(disk)).resolve()
 
 
+@pytest.mark.root
 async def test_the_reserve_is_kept_under_a_limit_that_the_file_system_does_not_report(
     small_disk: Path, make: StressorFaultFactory
 ) -> None:
@@ -144,6 +149,7 @@ async def test_the_reserve_is_kept_under_a_limit_that_the_file_system_does_not_r
     await until(lambda: 79 * MEBIBYTE < file.stat().st_size <= 80 * MEBIBYTE)
 
 
+@pytest.mark.root
 async def test_space_is_released_when_the_peer_needs_it(small_disk: Path) -> None:
     data = small_disk / "peer"
     data.mkdir()
@@ -174,6 +180,7 @@ except Refused as error:
 
 
 @pytest.mark.parametrize("closed", [False, True])
+@pytest.mark.root
 def test_a_mount_that_the_peer_cannot_see_is_reported(
     tmp_path: Path, small_disk: Path, mounted: Callable[..., Path], closed: bool
 ) -> None:

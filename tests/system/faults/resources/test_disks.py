@@ -18,6 +18,7 @@ from tests.support.waiting import until
 # ---- disks
 
 
+@pytest.mark.root
 async def test_a_disk_is_filled_up_to_its_reserve(small_disk: Path, make: StressorFaultFactory) -> None:
     before = free_bytes(small_disk)
     names = sorted(os.listdir(small_disk))
@@ -36,6 +37,7 @@ async def test_a_disk_is_filled_up_to_its_reserve(small_disk: Path, make: Stress
     assert sorted(os.listdir(small_disk)) == names
 
 
+@pytest.mark.root
 async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: StressorFaultFactory) -> None:
     before = free_bytes(small_disk)
     fault = make("disk_fill", path=str(small_disk), bytes=50 * MEBIBYTE)
@@ -49,6 +51,7 @@ async def test_a_filled_disk_is_emptied_by_the_reaper(small_disk: Path, make: St
     assert abs(free_bytes(small_disk) - before) < MEBIBYTE
 
 
+@pytest.mark.root
 async def test_part_of_a_disk_is_filled(small_disk: Path, make: StressorFaultFactory) -> None:
     fault = make("disk_fill", path=str(small_disk), percent=50)
     await fault.inject()
@@ -59,6 +62,7 @@ async def test_part_of_a_disk_is_filled(small_disk: Path, make: StressorFaultFac
         make("disk_fill", path=str(small_disk), percent=40).resolve()
 
 
+@pytest.mark.root
 async def test_a_disk_with_10_mb_left_is_refused(small_disk: Path, make: StressorFaultFactory) -> None:
     with (small_disk / "theirs").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, free_bytes(small_disk) - 10 * MEBIBYTE)
@@ -97,6 +101,7 @@ async def test_a_disk_is_kept_busy(make: StressorFaultFactory, by: str, tmp_path
 # ---- throttles
 
 
+@pytest.mark.root
 async def test_writes_are_throttled(
     make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
 ) -> None:
@@ -124,6 +129,7 @@ async def test_writes_are_throttled(
     assert (group / "io.max").read_text() == before
 
 
+@pytest.mark.root
 async def test_the_peers_own_cgroup_is_not_throttled(
     make: StressorFaultFactory, small_disk: Path, writer: tuple[Path, DiskWriter]
 ) -> None:

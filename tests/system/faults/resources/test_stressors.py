@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import psutil
@@ -21,6 +21,7 @@ from raftchaos.faults.stress import cgroups, undo
 from raftchaos.faults.stress.stressors.cpu import CpuStressor
 from tests.support.host.fault_driver import INJECTION_KEY, FaultDriver
 from tests.support.host.stressor_processes import MEBIBYTE, StressorFaultFactory, read_proc_file, stressor_process_tree
+from tests.support.requirements import require
 from tests.support.waiting import until
 
 
@@ -68,7 +69,7 @@ async def test_cpu_time_is_burnt_and_counted(make: StressorFaultFactory, by: str
     assert await fault.seen() == []
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="only root can become another user")
+@pytest.mark.root
 def test_a_user_who_may_not_write_to_the_root_folder_can_burn_cpu_time(by: str) -> None:
     child = os.fork()
     if child == 0:
@@ -212,7 +213,7 @@ async def test_memory_pressure_leaves_a_reserve(make: StressorFaultFactory, monk
 
 
 @pytest.fixture
-def stranger(require: Callable[[bool, str], None]) -> Iterator[subprocess.Popen[bytes]]:
+def stranger() -> Iterator[subprocess.Popen[bytes]]:
     """A process that belongs to no stressor."""
     require(bool(cgroups.stressor_cgroup_path("any")), "cgroup v2")
     process = subprocess.Popen(["sleep", "600"])

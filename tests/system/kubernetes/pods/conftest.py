@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
 
 from tests.support.real_kubernetes.pod_cluster import PodCluster, missing_pod_cluster_requirement, pod_cluster
 from tests.support.real_kubernetes.pod_shop import PodShop
+from tests.support.requirements import require
 
 
 @pytest.fixture(scope="session")
-def pods(require: Callable[[bool, str], None], tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
+def pods(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PodCluster]:
     """Provide a complete Kubernetes cluster with three voters, an observer on its node, and two operators."""
     require(not missing_pod_cluster_requirement(), missing_pod_cluster_requirement())
     with pod_cluster(tmp_path_factory.mktemp("pods")) as cluster:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
@@ -22,9 +21,10 @@ from tests.support.kubernetes_experiments import apply_partition
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster
+from tests.support.requirements import require_programs
 from tests.system.dashboards.scraping import SHIPPED
 
-pytestmark = pytest.mark.timeout(300, func_only=True)
+pytestmark = [pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(300, func_only=True)]
 
 VALUES = {"$__rate_interval": "10s", "$__range": "60s", "$job": ".+", "$instance": ".+"}
 """The dashboard's variables, with "All" selected in each."""
@@ -98,8 +98,8 @@ def _file(path: Path, text: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def prometheus(pods: PodCluster, require: Callable[[bool, str], None]) -> Iterator[Prometheus]:
-    require(shutil.which("prometheus") is not None, "prometheus (Debian: prometheus)")
+def prometheus(pods: PodCluster) -> Iterator[Prometheus]:
+    require_programs("prometheus")
     server = Prometheus(pods)
     yield server
     server.close()
