@@ -23,7 +23,7 @@ class ScanSettings:
 
 @dataclass(frozen=True)
 class WorkerSettings:
-    """What the scan of a worker tries, and what it demands."""
+    """The trials that the scan of a worker runs, and its demands on the worker."""
 
     recovery_seconds: float = 30.0
     """How long jobs may stay open after a fault while the worker finishes no job at all."""

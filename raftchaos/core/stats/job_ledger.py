@@ -41,7 +41,7 @@ def job_id_pattern(ledger_id: str) -> re.Pattern[bytes]:
 
 
 class Job(NamedTuple):
-    """What is known about one job."""
+    """The recorded state of one job."""
 
     id: str
     submitted_at: float
@@ -102,7 +102,7 @@ class JobSummary(Record, frozen=True):
 
 
 class JobFindings(Record, frozen=True):
-    """What a ledger shows after a period of faults."""
+    """The result of a ledger after a period of faults."""
 
     summary: JobSummary
     waited_seconds: Finite

@@ -31,7 +31,7 @@ class WorkerFault(StrEnum):
 
 
 class WorkerTrial(Record, frozen=True):
-    """One kind of fault at one dependency."""
+    """A kind of fault at one dependency."""
 
     fault: WorkerFault
     dependency: Text = ""
@@ -71,7 +71,7 @@ class WorkerState(StrEnum):
 
 
 class WorkerTrialResult(Record, frozen=True, kw_only=True):
-    """What a trial did to the worker and to the trial's own jobs."""
+    """The effects of a trial on the worker and on the trial's own jobs."""
 
     trial: WorkerTrial
     injections: Count

@@ -44,7 +44,7 @@ _WRITE: Final = re.compile(
 
 
 class Statement(NamedTuple):
-    """One statement of a query."""
+    """A statement of a query."""
 
     text: str
     """The text in lowercase, without comments, with single spaces, and with empty literals and quoted names."""

@@ -133,7 +133,7 @@ def _content_of(data: bytes) -> bytes:
 
 
 class ClientProperties(NamedTuple):
-    """What a client says about itself in `connection.start-ok`."""
+    """The properties that a client announces in `connection.start-ok`."""
 
     library: bytes
     """The name and version of the client library, or b"" if the client gives none."""

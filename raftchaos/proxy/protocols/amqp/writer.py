@@ -24,7 +24,7 @@ _METHODS_WITH_CONTENT: Final = (Basic.Publish, Basic.Deliver, Basic.GetOk, Basic
 
 @dataclass(slots=True)
 class Disposition:
-    """What happens to a method and its content, or to a heartbeat."""
+    """The treatment of a method and its content, or of a heartbeat."""
 
     call: ActiveCall | None = None
     completes_call: bool = False
