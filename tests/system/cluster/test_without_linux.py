@@ -143,7 +143,7 @@ def test_a_peer_serves_only_its_own_user_on_loopback(laptop: Laptop, tmp_path: P
 
 def test_a_killed_proxy_process_is_replaced(laptop: Laptop) -> None:
     laptop.helper("raftchaos.proxy").kill()
-    wait_until(lambda: "the process has exited" in laptop.peer.output(), WAIT_SECONDS, "the exit to be noticed")
+    wait_until(lambda: "restarting the proxy process" in laptop.peer.output(), WAIT_SECONDS, "the exit to be noticed")
     laptop.wait_for_status(200)
 
 
@@ -215,7 +215,8 @@ def test_faults(raftchaos):
 def _run_pytest(folder: Path, source: str) -> str:
     (folder / "test_program.py").write_text(source)
     command = [sys.executable, "-m", "pytest", "-rs", "-p", "raftchaos.pytest_plugin", "--basetemp", "temporary"]
-    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    # The options of the outer session would be errors without its plugins.
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, timeout=100).stdout
 
 
