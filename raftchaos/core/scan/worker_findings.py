@@ -24,7 +24,10 @@ _SEVERITIES: Final = {
     CheckName.WORKER_STALL: Severity.HIGH,
     CheckName.WORKER_EXIT: Severity.MEDIUM,  # A supervisor notices an exit, but not a stall.
 }
-_INCONCLUSIVE_REASONS: Final = (NotReachedReason.FAILS_WITHOUT_FAULT, NotReachedReason.NO_BACKLOG)
+_INCONCLUSIVE_REASONS: Final[Sequence[NotReachedReason]] = (
+    NotReachedReason.FAILS_WITHOUT_FAULT,
+    NotReachedReason.NO_BACKLOG,
+)
 """The reasons for which a single trial keeps the whole scan from passing."""
 
 
