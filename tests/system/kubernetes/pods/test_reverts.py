@@ -55,11 +55,12 @@ def test_a_denied_revert_is_reported_and_retried(shop: PodShop, pods: PodCluster
 def test_a_later_apply_names_raftchaos_and_can_take_the_replicas_back(shop: PodShop, pods: PodCluster) -> None:
     """Helm 4 upgrades with server-side apply too, and has the same option."""
     apply = ("apply", "--server-side", "--field-manager=helm", "-f", "-")
+    spec = pods.read("-n", NAMESPACE, "deployment", "web")["spec"]
 
     def manifest(count: int) -> str:
         metadata = {"name": "web", "namespace": NAMESPACE}
-        deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": {"replicas": count}}
-        return json.dumps(deployment)
+        deployment = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata}
+        return json.dumps({**deployment, "spec": {**spec, "replicas": count}})
 
     pods.kubectl(*apply, given=manifest(2))
     shop.end(shop.begin(SCALE_TO_ONE))
