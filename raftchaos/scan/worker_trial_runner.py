@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.core.scan import worker_trials
-from raftchaos.core.scan.worker_trials import MAX_BACKLOG, MIN_BUSY_BACKLOG, RESET_COUNT, WorkerSpeed
+from raftchaos.core.scan.worker_trials import MAX_BACKLOG, MIN_BUSY_BACKLOG, RESET_COUNT, RESTART_SECONDS, WorkerSpeed
 from raftchaos.model.scan.calls import CallKind
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.scan.workers import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
@@ -37,8 +38,8 @@ _MAX_RESETS_SECONDS: Final = 80.0
 _TEST_JOBS: Final = 3
 """The number of jobs that ask whether the worker goes on. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
-_INTERRUPTION_COUNT: Final = 2
-"""How often the worker is killed, or its server restarted. A single time may find it holding no job."""
+_KILL_COUNT: Final = 2
+"""A single kill may fall between two jobs, when the worker holds none."""
 _POLLS_PER_JOB: Final = 10
 
 
@@ -133,7 +134,7 @@ class WorkerTrialRunner:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
             case WorkerFault.KILL:
-                return await self._repeat_while_working(self._kill_during_job)
+                return await self._interrupt_while_working([self._kill_during_job] * _KILL_COUNT)
             case WorkerFault.LOST_REPLY:
                 return await self._lose_replies(trial)
             case WorkerFault.RESETS if trial.call:
@@ -141,11 +142,12 @@ class WorkerTrialRunner:
             case WorkerFault.RESETS:
                 return await self._reset_after_jobs(trial.dependency, faults)
             case WorkerFault.RESTART:
-                return await self._repeat_while_working(lambda: self._restart_server(trial.dependency, faults))
+                restart = partial(self._restart_server, trial.dependency, faults)
+                return await self._interrupt_while_working([partial(restart, seconds) for seconds in RESTART_SECONDS])
             case _:
                 injected = await self._inject(faults)
                 is_pause = trial.fault is WorkerFault.PAUSE
-                await self._hold_faults(worker_trials.PAUSE_SECONDS if is_pause else worker_trials.OUTAGE_SECONDS)
+                await self._hold_faults(worker_trials.PAUSE_SECONDS if is_pause else worker_trials.DEMOTION_SECONDS)
                 return self._count_effects(injected)
 
     async def _inject(self, faults: Sequence[TrialFault]) -> list[TrialFault]:
@@ -170,21 +172,21 @@ class WorkerTrialRunner:
         """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
-    async def _repeat_while_working(self, interrupt: Callable[[], Awaitable[int]]) -> int:
-        """Interrupt the worker, and repeat that once it works on a new backlog. Return how often that took effect."""
-        effect_count = await interrupt()
-        for _ in range(_INTERRUPTION_COUNT - 1):
+    async def _interrupt_while_working(self, interruptions: Sequence[Callable[[], Awaitable[int]]]) -> int:
+        """Carry out the interruptions, each once the worker is busy with a new backlog. Return how many took effect."""
+        effect_count = await interruptions[0]()
+        for interrupt in interruptions[1:]:
             if not await self._enqueue_backlog(self._speed.backlog):
                 break
             effect_count += await interrupt()
         return effect_count
 
-    async def _restart_server(self, dependency: str, faults: Sequence[TrialFault]) -> int:
+    async def _restart_server(self, dependency: str, faults: Sequence[TrialFault], seconds: float) -> int:
         shutdown = await self._inject([worker_trials.shutdown(dependency)])
         await self._tracer.watch(_SHUTDOWN_SECONDS)
         refusal = await self._inject(faults)
         await self._tracer.revert(shutdown)
-        await self._hold_faults(worker_trials.OUTAGE_SECONDS)
+        await self._hold_faults(seconds)
         return self._count_effects([*shutdown, *refusal])
 
     async def _kill_during_job(self) -> int:

@@ -16,8 +16,9 @@ from raftchaos.model.scan.workers import WorkerFault, WorkerTrial
 
 PAUSE_SECONDS: Final = 8.0
 """It is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
-OUTAGE_SECONDS: Final = 2.0
-"""The length of a restart and of a demotion."""
+DEMOTION_SECONDS: Final = 2.0
+RESTART_SECONDS: Final = (2.0, 6.0)
+"""The lengths of the restarts of one trial. A client's own retries may hide the first one from the worker."""
 RESET_COUNT: Final = 23
 """A quorum queue of RabbitMQ 4 deletes a message after its 21st delivery. Two more make up for unlucky timing."""
 MIN_BACKLOG: Final = 4
