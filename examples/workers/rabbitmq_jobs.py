@@ -29,7 +29,7 @@ if "worker" in sys.argv:
     while True:
         try:
             consume(open_channel())
-        except (pika.exceptions.AMQPError, pika.adapters.utils.connection_workflow.AMQPConnectorException) as error:
+        except Exception as error:  # noqa: BLE001 - The errors of pika have no common base class.
             print(f"Reconnecting after {error!r}", file=sys.stderr)
             time.sleep(0.5)
 else:
