@@ -29,6 +29,8 @@ for module in pkgutil.walk_packages(analytics.__path__, "raftchaos.analytics."):
 """
 """A program that imports every module that needs the large libraries, which the image trims."""
 IMAGE: Final = "docker.io/library/raftchaos:latest"
+_CPU_SHARES: Final = "--cpu-shares=10240"
+"""By default, the demo's twenty processes together would get as much CPU time as one busy process of the host."""
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -72,7 +74,7 @@ def runtime(container: Containerd) -> Containerd:
 @pytest.mark.servers
 def test_the_image_runs_what_the_wheel_does(runtime: Containerd) -> None:
     def run(*arguments: str) -> str:
-        command = ["ctr", "--address", runtime.socket, "run", "--rm", IMAGE, "release", *arguments]
+        command = ["ctr", "--address", runtime.socket, "run", "--rm", _CPU_SHARES, IMAGE, "release", *arguments]
         process = subprocess.run(command, capture_output=True, text=True, check=False)
         assert process.returncode == 0, process.stdout + process.stderr
         return process.stdout
