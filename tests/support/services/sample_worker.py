@@ -6,7 +6,7 @@
 The worker moves a job to a second list while it runs. In the mode `sound`, it puts that list back whenever it connects,
 and now and then while it is idle. The other modes each have one weakness:
 
-- `strands`: it never puts jobs back, and moves several at a time.
+- `strands`: it never puts jobs back, and always holds several.
 - `exits`: it exits at the first error.
 - `stalls`: after the first error, it keeps running but takes no more jobs.
 - `no-timeout`: it waits forever on a silent connection.
@@ -57,12 +57,16 @@ def produce(port: int, queue: str) -> None:
 def consume(redis: Redis, queue: str, *, strands_jobs: bool) -> None:
     """Do jobs until Redis fails."""
     running = f"{queue}:running"
+    prefetch_count = _PREFETCH_COUNT if strands_jobs else 0
     while True:
         while not strands_jobs and redis.lmove(running, queue, "RIGHT", "LEFT"):
             pass
         while job := redis.blmove(queue, running, _FETCH_SECONDS):
-            prefetched = [redis.lmove(queue, running) for _ in range(_PREFETCH_COUNT if strands_jobs else 0)]
-            for job_id in map(str, filter(None, [job, *prefetched])):
+            held_jobs = [job]
+            while held_jobs:
+                while len(held_jobs) <= prefetch_count and (next_job := redis.lmove(queue, running)):
+                    held_jobs.append(next_job)
+                job_id = str(held_jobs.pop(0))
                 time.sleep(_JOB_SECONDS)
                 append_line("done.log", job_id)
                 redis.lrem(running, 1, job_id)
