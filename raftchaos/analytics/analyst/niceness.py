@@ -8,7 +8,8 @@ The niceness of the autogroup determines the analyst's share of the CPU, so this
 niceness of the process.
 
 Any process can reset the niceness of its autogroup to normal, but only a privileged process can decrease its own
-niceness. An unprivileged analyst therefore applies `NICENESS` only to its autogroup.
+niceness. An unprivileged analyst therefore applies `NICENESS` only to its autogroup. Linux accepts ten such changes a
+second from all unprivileged processes together, so one may be lost until the next query.
 """
 
 from __future__ import annotations
@@ -37,8 +38,9 @@ def lower_own_priority() -> None:
 def set_priority(pid: int, *, low: bool) -> None:
     """Give the analyst process `pid` low or normal priority. Errors, such as a missing permission, are ignored."""
     increment = NICENESS if low else 0
-    with contextlib.suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, pid, min(_MAX_NICENESS, os.nice(0) + increment))
+    if not low or os.geteuid() == 0:  # Other users could not undo the increment for the next query.
+        with contextlib.suppress(OSError):
+            os.setpriority(os.PRIO_PROCESS, pid, min(_MAX_NICENESS, os.nice(0) + increment))
     _set_autogroup_niceness(pid, increment)
 
 

@@ -97,7 +97,8 @@ async def test_the_analyst_has_low_priority_only_while_no_query_is_pending(analy
     await until(lambda: niceness()[0] == idle_niceness)
     os.kill(pid, signal.SIGSTOP)
     query = asyncio.create_task(analyst.query("metrics", timeout=60.0))
-    await until(lambda: niceness() == (0 if privileged else 1, 0))
+    # Linux may refuse another user's change of the autogroup, because it limits the rate of those.
+    await until(lambda: niceness() == (0, 0) if privileged else niceness()[0] == 1)
     os.kill(pid, signal.SIGCONT)
     await query
     await until(lambda: niceness()[0] == idle_niceness)
@@ -279,5 +280,9 @@ except OSError:
     process_result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60, start_new_session=True
     )
-    niceness = min(19, os.nice(0) + NICENESS)
-    assert process_result.stdout.split() == ["False", str(niceness), str(NICENESS)]
+    has_numpy, process_niceness, group_niceness = process_result.stdout.split()
+    is_privileged = os.geteuid() == 0
+    assert has_numpy == "False"
+    assert int(process_niceness) == min(19, os.nice(0) + (NICENESS if is_privileged else 1))
+    if is_privileged:  # Linux limits the rate at which other users change autogroups.
+        assert int(group_niceness) == NICENESS
