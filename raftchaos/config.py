@@ -47,7 +47,7 @@ _OPTIONAL_PROXY_KEYS: Final = "certificate", "key", "ca", "clientCertificate", "
 _DEFAULT_CERTIFICATE_SECONDS: Final = 7 * 24 * 3600.0
 # The lifetime is capped because clients accept a removed peer's certificate until it expires.
 _MAX_CERTIFICATE_SECONDS: Final = 30 * 24 * 3600.0
-# This is long enough that nobody can choose a path that has the digest of another project.
+# This is long enough to make it infeasible to choose a path with the digest of another project.
 _PROJECT_DIGEST_DIGITS: Final = 16
 
 DEFAULT_RAFT_LISTEN: Final = "127.0.0.1:7481"

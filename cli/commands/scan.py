@@ -38,8 +38,15 @@ _TRIALS: Final = ("restart", "pause", "lost-reply", "half-open", "demotion", "re
 """The values of `WorkerFault`, whose import would slow down `--help`."""
 _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
 _REQUEST_OPTIONS: Final = (
-    "urls", "headers", "application", "openapi", "allow_writes", "timeout", "experiments_folder", "dry_run"
-)  # fmt: skip
+    "urls",
+    "headers",
+    "application",
+    "openapi",
+    "allow_writes",
+    "timeout",
+    "experiments_folder",
+    "dry_run",
+)
 _MAX_SECONDS: Final = 600.0
 _MAX_WORKER_SECONDS: Final = 1200.0
 """Each of about twenty trials may have to wait for jobs that are never done."""

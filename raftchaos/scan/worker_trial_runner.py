@@ -36,7 +36,7 @@ _LOST_REPLY_SECONDS: Final = 4.0
 _MAX_RESETS_SECONDS: Final = 80.0
 """It suffices for a worker that reconnects after 3 s."""
 _TEST_JOBS: Final = 3
-"""The number of jobs that ask whether the worker goes on. The first may be handed to a connection that is dead."""
+"""The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
 _KILL_COUNT: Final = 2
 """A single kill may fall between two jobs, when the worker holds none."""

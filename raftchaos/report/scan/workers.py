@@ -26,7 +26,7 @@ _EVENTS: Final = {
     WorkerFault.RESETS: "many resets by {}",
     WorkerFault.KILL: "the worker is killed",
 }
-_WORKER_LABELS: Final = {WorkerState.WORKING: "goes on", WorkerState.EXITED: "exits", WorkerState.STALLED: "stalls"}
+_WORKER_LABELS: Final = {WorkerState.WORKING: "working", WorkerState.EXITED: "exited", WorkerState.STALLED: "stalled"}
 _MAX_DESCRIBED_TRIALS: Final = 3
 """The number of trials that a finding describes. The table has the counts of the others."""
 
@@ -36,7 +36,7 @@ _REDELIVERY: Final = (
 )
 _UNFINISHED_FIXES: Final = {
     WorkerFault.RESTART: "When the worker reconnects, it must run or put back the jobs that it had fetched ahead.",
-    WorkerFault.PAUSE: "A fetch that has timed out is still carried out later, and its jobs reach nobody. Make the "
+    WorkerFault.PAUSE: "A fetch that has timed out is still carried out later, and its jobs go unseen. Make the "
     "client's timeout longer than the pauses that you expect, or look for such jobs after each reconnection.",
     WorkerFault.LOST_REPLY: "A call may have taken effect although it failed. After each reconnection, look for jobs "
     "that are assigned to the worker but are not running.",
