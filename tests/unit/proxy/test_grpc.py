@@ -39,6 +39,23 @@ def test_a_status_is_returned_instead_of_calling_the_service() -> None:
     assert len(grpc.got[1]) == 13, "the service has not seen the others"
 
 
+@pytest.mark.parametrize("first_part_bytes", [5, 500], ids=["within the header", "within the payload"])
+def test_a_status_waits_for_the_end_of_a_frame_of_another_call(first_part_bytes: int) -> None:
+    grpc = GrpcDriver(fault("grpc", match={"path": "/failing/*"}))
+    healthy_stream = grpc.begin()
+    grpc.service.send_headers(healthy_stream, [(":status", "200"), ("content-type", "application/grpc")])
+    grpc.pump()
+    grpc.service.send_data(healthy_stream, message(b"x" * 1000))
+    frame = grpc.service.data_to_send()
+    grpc.driver.data(DOWNSTREAM, frame[:first_part_bytes])
+    failing_stream = grpc.begin("/failing/Call")
+    grpc.driver.data(DOWNSTREAM, frame[first_part_bytes:])
+    grpc.pump()
+    assert grpc.got[0][healthy_stream].messages == [b"x" * 1000]
+    assert grpc.got[0][failing_stream].head["grpc-status"] == "14"
+    assert is_intact_echo(grpc.unary(), b"q")
+
+
 def test_a_call_that_is_answered_while_the_client_still_sends() -> None:
     grpc = GrpcDriver(fault("grpc", match={"path": "/up/*"}))
     for _ in range(40):  # In total this exceeds the connection's window, so the proxy must replenish it.

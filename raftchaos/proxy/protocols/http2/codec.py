@@ -302,11 +302,15 @@ class DirectionState:
         """Queue complete frames for sending at the next frame boundary."""
         (self.deferred_frames if self.is_mid_frame else self.output).append(data)
 
-    def take_output(self) -> bytes:
-        """Remove and return the bytes that can be sent now."""
-        if not self.is_mid_frame:
+    def release_deferred_frames(self) -> None:
+        """Move the deferred frames to the output if that has reached a frame boundary."""
+        if self.deferred_frames and not self.is_mid_frame:
             self.output += self.deferred_frames
             self.deferred_frames = []
+
+    def take_output(self) -> bytes:
+        """Remove and return the bytes that can be sent now."""
+        self.release_deferred_frames()
         data = b"".join(self.output)
         self.output = []
         return data

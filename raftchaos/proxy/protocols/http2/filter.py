@@ -224,8 +224,7 @@ class Http2Filter(ProtocolFilter):
                 unrelayed_data = b""
                 self._relay_frame(direction, frame, stream, fields, message_ends, now)
                 self._retire_if_closed(stream)
-                if not state.is_mid_frame and state.deferred_frames:
-                    state.output.append(state.take_output())
+                state.release_deferred_frames()
                 if self._calls.is_active:
                     self._emit_frame_of_call(direction, frame, stream, now, out)
         except Http2ParseError:
