@@ -21,6 +21,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
+from raftchaos import syscalls
+
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
@@ -261,12 +263,12 @@ class _PidfdWatch:
     def __init__(self, loop: AbstractEventLoop, pid: int, on_exit: Callable[[], None]) -> None:
         self._loop = loop
         self._on_exit = on_exit
-        self._pidfd = os.pidfd_open(pid)
+        self._pidfd = syscalls.pidfd_open(pid)
         loop.add_reader(self._pidfd, self._on_readable)
 
     def kill(self) -> None:
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+            syscalls.pidfd_send_signal(self._pidfd, signal.SIGKILL)
 
     def close(self) -> None:
         if self._pidfd >= 0:

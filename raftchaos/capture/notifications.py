@@ -19,7 +19,7 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from raftchaos import portability
+from raftchaos import portability, syscalls
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.subprocesses import seccomp
 
@@ -31,7 +31,6 @@ _MIN_KERNEL: Final = (5, 9)
 _YAMA_SCOPE_FILE: Final = "/proc/sys/kernel/yama/ptrace_scope"
 _YAMA_ADMIN_ONLY: Final = 2
 _SYS_CONNECT: Final = (42, 203)  # On x86_64 and on aarch64.
-_SYS_PIDFD_GETFD: Final = 438
 _PR_SET_NO_NEW_PRIVS: Final = 38
 
 # From linux/seccomp.h.
@@ -101,7 +100,7 @@ class ConnectCall(NamedTuple):
 
 def create_call_table() -> int:
     """Return the descriptor of an empty table of suspended calls."""
-    fd = os.memfd_create("suspended-calls")
+    fd = syscalls.memfd_create("suspended-calls")
     os.ftruncate(fd, MAX_SUSPENDED_CALLS * _NOTIFICATION.size)
     return fd
 
@@ -163,11 +162,9 @@ class Notifications:
     @contextlib.contextmanager
     def borrow_socket(self, call: ConnectCall) -> Iterator[socket.socket]:
         """Yield a duplicate of the caller's socket. Raise OSError if the system refuses, as containers often do."""
-        pidfd = os.pidfd_open(_process_of(call.thread))
+        pidfd = syscalls.pidfd_open(_process_of(call.thread))
         try:
-            fd = _libc.syscall(_SYS_PIDFD_GETFD, pidfd, call.fd, 0)
-            if fd < 0:
-                raise OSError(ctypes.get_errno(), "pidfd_getfd")
+            fd = syscalls.pidfd_getfd(pidfd, call.fd)
         finally:
             os.close(pidfd)
         try:

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
+from raftchaos import syscalls
 from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, DataCorrupt, HostEnvironmentError
 from raftchaos.identity.certificates import (
@@ -127,7 +128,7 @@ class WebhookRegistrar:
             return
         private_key, certificate = create_server_certificate(hosts, now=now, seconds=_CERTIFICATE_LIFETIME_SECONDS)
         # `ssl` can load a certificate only from a file. Use an in-memory file, to keep the private key off the disk.
-        with os.fdopen(os.memfd_create("certificate"), "wb") as file:
+        with os.fdopen(syscalls.memfd_create("certificate"), "wb") as file:
             file.write(private_key + certificate)
             file.flush()
             self.tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos import syscalls
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.stress import process_tree
 from raftchaos.subprocesses import spawn
@@ -104,7 +105,7 @@ def _run(path: Path, variables: dict[str, str]) -> tuple[int, str]:
     The function waits for the process to exit rather than for end-of-file, because the executable may start a service
     that keeps the output open. The output is buffered in memory, because the disk may be full.
     """
-    with open(os.memfd_create("revert"), "w+b") as output:
+    with open(syscalls.memfd_create("revert"), "w+b") as output:
         process = spawn.start(
             [str(path)],
             variables,

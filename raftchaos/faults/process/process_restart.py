@@ -17,6 +17,7 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Final
 
+from raftchaos import syscalls
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
@@ -177,7 +178,7 @@ class ProcessRestart(CatalogueFault[ProcessRestartParameters]):
 def _reap_on_exit(process: spawn.Process) -> None:
     """Have the event loop reap the process when it exits, so that it does not remain a zombie."""
     loop = asyncio.get_running_loop()
-    pidfd = os.pidfd_open(process.pid)
+    pidfd = syscalls.pidfd_open(process.pid)
 
     def reap() -> None:
         loop.remove_reader(pidfd)

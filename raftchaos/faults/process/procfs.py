@@ -11,12 +11,12 @@ from __future__ import annotations
 import contextlib
 import os
 import select
-import signal
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from raftchaos import syscalls
 from raftchaos.errors import Refused
 from raftchaos.faults.process.scan_cache import SharedScan
 from raftchaos.faults.reaper.pid_watch import read_stat
@@ -197,7 +197,7 @@ class ProcessHandle:
         self._start_ticks = start
         self._fd = -1
         with contextlib.suppress(ProcessLookupError):
-            self._fd = os.pidfd_open(pid)
+            self._fd = syscalls.pidfd_open(pid)
 
     def __enter__(self) -> ProcessHandle:
         return self
@@ -230,7 +230,7 @@ class ProcessHandle:
         if self.read_info() is None:
             return False
         try:
-            signal.pidfd_send_signal(self._fd, signal_number)
+            syscalls.pidfd_send_signal(self._fd, signal_number)
         except ProcessLookupError:
             return False
         return True

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos import portability
+from raftchaos import portability, syscalls
 
 # Positions among the fields of /proc/PID/stat that follow the process's name.
 _FLAGS_INDEX: Final = 6
@@ -90,7 +90,7 @@ class WatchedProcess:
         self._session = -1
         if portability.IS_LINUX:
             with contextlib.suppress(OSError):
-                self._pidfd = os.pidfd_open(pid)
+                self._pidfd = syscalls.pidfd_open(pid)
         stat = read_stat(pid)
         if stat is None or stat.start_ticks != start:
             self.close()

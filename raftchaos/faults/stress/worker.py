@@ -28,6 +28,7 @@ import time
 from pathlib import Path
 from typing import Any, Final
 
+from raftchaos import syscalls
 from raftchaos.faults.stress import cgroups
 from raftchaos.faults.stress.progress_file import ProgressWriter, StressorProgress
 from raftchaos.faults.stress.stressors import Stressor, StressorError, make_stressor
@@ -50,7 +51,7 @@ class LeaseDeadline:
         self._partial_line = b""
         self._watched_fds = [_STDIN_FD]
         if container_pid:
-            self._watched_fds.append(os.pidfd_open(container_pid))
+            self._watched_fds.append(syscalls.pidfd_open(container_pid))
         self.closed = False
         """Whether standard input was closed or the container's process has exited."""
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos import syscalls
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
 from raftchaos.subprocesses import spawn
@@ -56,7 +57,7 @@ def test_a_private_file_is_refused_without_revealing_whether_it_exists(private: 
 
 def test_process_files_in_proc_are_refused() -> None:
     """Neither command lines nor, through /proc, the files of other containers or in memory can be read."""
-    memfd = os.memfd_create("key")
+    memfd = syscalls.memfd_create("key")
     child = os.fork()
     if not child:
         threading.Event().wait(60)

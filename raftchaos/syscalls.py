@@ -1,0 +1,60 @@
+"""Linux system calls that some builds of Python leave out of `os` and `signal`.
+
+Python has a function only if the C headers with which it was compiled have the call. Portable builds, such as those of
+conda-forge, are compiled with old headers, although the kernel on which they run has the calls. These functions go
+through the C library at run time instead, and behave like the functions of the same name in the standard library.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import sys
+from typing import Final
+
+# System calls that were added since Linux 5.1 have the same number on x86, Arm, RISC-V, PowerPC and s390.
+_SYS_PIDFD_SEND_SIGNAL: Final = 424
+_SYS_PIDFD_OPEN: Final = 434
+_SYS_PIDFD_GETFD: Final = 438
+_MFD_CLOEXEC: Final = 1
+_MAX_C_INT: Final = 2**31 - 1
+
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that refers to a process, and becomes readable when it exits.
+
+    Raises:
+        ProcessLookupError: The process does not exist.
+        OSError: The descriptor cannot be created.
+    """
+    if pid > _MAX_C_INT:  # ctypes would drop the high bits, and name another process.
+        raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+    return _call("syscall", _SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, signal_number: int) -> None:
+    """Send a signal to the process that `pidfd` refers to. Raises ProcessLookupError or PermissionError."""
+    _call("syscall", _SYS_PIDFD_SEND_SIGNAL, pidfd, signal_number, None, 0)
+
+
+def pidfd_getfd(pidfd: int, target_fd: int) -> int:
+    """Return a duplicate of the descriptor `target_fd` of another process. Raises OSError."""
+    return _call("syscall", _SYS_PIDFD_GETFD, pidfd, target_fd, 0)
+
+
+def memfd_create(name: str) -> int:
+    """Return the descriptor of a new file that exists only in memory, and is not inherited. Raises OSError."""
+    return _call("memfd_create", name.encode(), _MFD_CLOEXEC)
+
+
+def _call(function_name: str, *arguments: int | bytes | None) -> int:
+    if sys.platform != "linux":  # The same numbers mean other calls elsewhere.
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
+    result: int = getattr(_LIBC, function_name)(*arguments)
+    if result < 0:
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, os.strerror(error_number))
+    return result
