@@ -311,9 +311,13 @@ def find_local_data_dir() -> Path:
 
     Raises:
         UsageError: There is no data directory, or the choice is ambiguous.
+        OSError: The folder of the data directories cannot be read.
     """
     default_dir = default_data_dir(default_name())
-    data_dirs = sorted(path for path in default_dir.parent.glob("*") if path.is_dir())
+    try:
+        data_dirs = sorted(path for path in default_dir.parent.iterdir() if path.is_dir())
+    except (FileNotFoundError, NotADirectoryError):
+        data_dirs = []
     if default_dir in data_dirs:
         return default_dir
     if len(data_dirs) == 1:

@@ -195,12 +195,13 @@ def check_writable(path: str) -> str:
         Refused: A stressor cannot or must not write there.
     """
     try:
-        real_path = os.path.realpath(path)
+        real_path = os.path.realpath(path, strict=True)  # Otherwise, Python 3.13 leaves an unreadable link in place.
+    except (FileNotFoundError, NotADirectoryError):
+        raise NotFound(f"found nothing at {path}, expected a folder", hint="choose a folder on this node") from None
     except OSError as error:  # For example /proc/1/root, which not every user may read.
         raise Refused(f"{path} cannot be inspected: {error.strerror}", hint="use the folder's real path") from None
     if not os.path.isdir(real_path):
-        actual = "a file" if os.path.exists(real_path) else "nothing"
-        raise NotFound(f"found {actual} at {path}, expected a folder", hint="choose a folder on this node")
+        raise NotFound(f"found a file at {path}, expected a folder", hint="choose a folder on this node")
     if len(real_path) > _MAX_PATH_LENGTH:
         raise Refused(f"the path {path} has {len(real_path)} characters, but the limit is {_MAX_PATH_LENGTH}")
     try:

@@ -74,7 +74,8 @@ async def listener() -> AsyncIterator[Listener]:
 
 
 @pytest.fixture
-async def pool() -> AsyncIterator[ConnectionPool]:
+async def pool(listener: Listener) -> AsyncIterator[ConnectionPool]:
+    """A pool that closes before the listener, which waits for its connections since Python 3.12."""
     connection_pool = ConnectionPool()
     yield connection_pool
     connection_pool.close()

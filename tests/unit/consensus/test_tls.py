@@ -124,6 +124,7 @@ async def test_a_refusal_is_trusted_only_from_the_peer_that_was_called(secure: S
 
     def refuse(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(wire.frame(pack(refusal)))
+        writer.close()
 
     host, port = parse_address(secure.addresses["b"])
     authorities, chain = secure.files("c")
