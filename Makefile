@@ -9,6 +9,7 @@ READY := $(VENV)/.ready
 UV ?= $(shell command -v uv 2> /dev/null)
 INSTALL := $(if $(UV),$(UV) pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet --constraint requirements.lock
 PYTEST := $(BIN)/python -m pytest
+UNIT_TESTS := tests/unit tests/simulation tests/verdicts
 IMAGE := dist/raftchaos-image.tar
 
 # Benchmarks and tests start hundreds of peers. Without cached bytecode, each would compile raftchaos again.
@@ -16,12 +17,13 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-system applications applications-scan applications-ci verdicts weak-spots scans job-queues provider-sdks test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-system applications applications-scan applications-ci verdicts weak-spots scans job-queues provider-sdks test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
-	@echo "make test         run unit tests, simulations and a smoke test of real peers (about seven minutes on two cores)"
+	@echo "make test         run unit tests, short simulations and a smoke test of real peers (under three minutes on two cores)"
 	@echo "make coverage     run the same tests, and report their line coverage in build/coverage"
+	@echo "make test-simulations run the tests that check many random seeds and simulated histories"
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
 	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (about 35 minutes)"
@@ -58,7 +60,7 @@ $(INSTALLED): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 
 $(READY): setup.cfg pyproject.toml requirements.lock | $(BIN)/python
 	$(INSTALL) --upgrade pip setuptools wheel
-	$(INSTALL) --editable '.[dev,docs]'
+	$(INSTALL) --compile --editable '.[dev,docs]'
 	@touch $(INSTALLED) $@
 
 demo: $(INSTALLED)
@@ -70,7 +72,10 @@ docs: $(READY)
 
 # Many tests wait for a process or a timer, so it takes four workers to keep two cores busy.
 test: $(READY)
-	$(PYTEST) -q -n 4 --dist worksteal tests/unit tests/simulation tests/verdicts tests/system/cluster/test_smoke.py
+	$(PYTEST) -q -n 4 --dist worksteal -m 'not simulation' $(UNIT_TESTS) tests/system/cluster/test_smoke.py
+
+test-simulations: $(READY)
+	$(PYTEST) -q -n auto --dist worksteal -m simulation $(UNIT_TESTS)
 
 coverage: $(READY)
 	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test

@@ -32,6 +32,7 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: astral-sh/setup-uv@v6
       - run: make coverage
+      - run: make test-simulations
       - uses: actions/upload-artifact@v4
         with:
           name: coverage-${{ matrix.python }}
