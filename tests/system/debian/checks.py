@@ -6,11 +6,14 @@ skipped on such a host, but each must pass on Debian's kernel.
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 from typing import Final
 
 from tests.support.host.netem_checks import NetemChecks
 from tests.support.processes.peer_failures import PEER_FAILURES
+from tests.support.processes.virtual_machine import PROJECT_ROOT
 from tests.system.debian import kernel
 from tests.system.debian.machine import DebianMachine
 
@@ -29,10 +32,21 @@ CHECKS: Final = (
     f"{FAULTS}/test_kernel_cleanup.py::test_faults_outlive_the_proxy_and_the_reaper_and_end_with_their_steps",
     f"{FAULTS}/test_systemd_unit.py::test_the_unit_starts_and_reverts_what_a_killed_peer_leaves",
 )
+_PYTEST_ARGUMENTS: Final = (
+    # Importing the other installed plug-ins would be slow in the guest.
+    *("--disable-plugin-autoload", "-p", "asyncio", "-p", "timeout", "-p", "rerunfailures", "-p", "no:cacheprovider"),
+    *("-q", "-s", "--timeout=300", *CHECKS),
+)
 
 
 def checking(folder: Path) -> DebianMachine:
     """Return a virtual machine that runs all checks in sequence during one boot."""
-    return DebianMachine(
-        folder, kernel.prepared(), "tests.system.debian.inside", "--timeout=300", "--reruns=1", *CHECKS
-    )
+    _cache_bytecode()
+    return DebianMachine(folder, kernel.prepared(), "tests.system.debian.inside", *_PYTEST_ARGUMENTS)
+
+
+def _cache_bytecode() -> None:
+    """Compile the modules that the checks load. The guest is many times slower, and cannot store the result."""
+    for arguments in (("compileall", "-q", "raftchaos", "cli"), ("pytest", "--collect-only", *_PYTEST_ARGUMENTS)):
+        command = [sys.executable, "-m", *arguments]
+        subprocess.run(command, cwd=PROJECT_ROOT, stdout=subprocess.DEVNULL, check=True, timeout=300)

@@ -12,7 +12,7 @@ from tests.support.processes.virtual_machine import send_to_host
 
 
 class ResultReporter:
-    """A pytest plug-in that reports each attempt of a check when it ends, including its setup and teardown."""
+    """A pytest plug-in that reports each check when it ends, including its setup and teardown."""
 
     def __init__(self) -> None:
         self._failures: list[str] = []
@@ -23,10 +23,10 @@ class ResultReporter:
             send_to_host(failed=report.longreprtext)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Collect the outcomes of setup, call and teardown, and send them at the end of the attempt."""
+        """Collect the outcomes of setup, call and teardown, and send them at the end of the check."""
         if not report.passed:
             self._failures.append(f"{report.when} {report.outcome}: {report.longreprtext}")
-        if report.when == "teardown" or report.outcome == "rerun":
+        if report.when == "teardown":
             send_to_host(check=report.nodeid, bad="\n".join(self._failures))
             self._failures.clear()
 
@@ -38,7 +38,7 @@ _WARM_UP_IMPORTS: Final = (
 
 if __name__ == "__main__":
     subprocess.run([sys.executable, "-c", _WARM_UP_IMPORTS], check=True, timeout=600)
-    code = pytest.main(["-p", "no:cacheprovider", "-q", "-s", *sys.argv[1:]], plugins=[ResultReporter()])
+    code = pytest.main(sys.argv[1:], plugins=[ResultReporter()])
     if code in (0, 1):
         send_to_host(ended=int(code))
     else:
