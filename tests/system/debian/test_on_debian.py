@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Final
 
 import pytest
@@ -14,8 +13,6 @@ from tests.system.debian.machine import DebianMachine
 
 TIMEOUT_SECONDS: Final = 1_800.0
 """The checks take 20 seconds on a quiet host, but the guest only gets the CPU time that other tests leave."""
-ATTEMPTS: Final[Counter[str]] = Counter()
-"""The number of attempts per check. The guest reruns a failed check, so a rerun on the host finds a second result."""
 
 
 @pytest.mark.timeout(TIMEOUT_SECONDS + 60)
@@ -25,7 +22,5 @@ ATTEMPTS: Final[Counter[str]] = Counter()
 def test_on_debian(check: str, request: pytest.FixtureRequest) -> None:
     require(not kernel.missing(), kernel.missing())
     debian: DebianMachine = request.getfixturevalue("debian")
-    ATTEMPTS[check] += 1
-    debian.until(lambda: len(debian.said(check=check)) >= ATTEMPTS[check], TIMEOUT_SECONDS, check)
-    failures = debian.said(check=check)[ATTEMPTS[check] - 1].what["bad"]
+    failures = debian.wait(TIMEOUT_SECONDS, check=check).what["bad"]
     assert not failures, failures
