@@ -16,13 +16,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import os
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import is_ip_address
+from raftchaos.address import is_ip_address, parse_address
 from raftchaos.api.toxiproxy.errors import (
     Json,
     bad_body,
@@ -43,6 +45,7 @@ from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBacke
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Refused
 
 _DISABLED_LABEL = "disabled"
+_WILDCARD_HOSTS = frozenset({"::", "0.0.0.0"})
 T = TypeVar("T")
 
 
@@ -67,7 +70,8 @@ class ProxyCollection:
         self._proxies = proxies
         self._faults = faults
         self._unbound: dict[str, ProxyDefinition] = {}
-        self._bound_since_start: set[str] = set()  # Proxies that clients have bound since the peer started.
+        # The proxies that clients have bound, or have requested again with `populate`, since the peer started.
+        self._bound_since_start: set[str] = set()
         # By proxy name, then toxic name, in order of creation.
         self._toxics: dict[str, dict[str, Toxic]] = {}
         # `faults.inject` returns a key that identifies the injected faults. This dict maps each disabled proxy to the
@@ -110,7 +114,7 @@ class ProxyCollection:
             Conflict: A proxy of that name exists.
             HostEnvironmentError: The proxy cannot listen at its address.
         """
-        definition = _parse_proxy(object_fields(body))
+        definition = parse_proxy(object_fields(body))
         async with self._lock:
             if self._is_from_previous_run(definition.name):
                 await self._remove(definition.name)
@@ -150,7 +154,7 @@ class ProxyCollection:
             self._require_proxy(name)
             await self._remove(name)
 
-    async def populate(self, body: Any, populated: list[Json]) -> None:
+    async def populate(self, definitions: Sequence[ProxyDefinition], populated: list[Json]) -> None:
         """Add a list of proxies. An existing proxy with the same name is replaced if its addresses differ.
 
         Args:
@@ -158,16 +162,9 @@ class ProxyCollection:
                 a partial result after an error.
 
         Raises:
-            UsageError: The body is invalid. Nothing has changed.
-            HostEnvironmentError: A proxy cannot listen at its address. The proxies that precede it in the list are
-                kept.
+            UsageError: A proxy has an invalid address. The proxies that precede it in the list are kept.
+            HostEnvironmentError: A proxy cannot listen at its address. Those that precede it are kept too.
         """
-        if not isinstance(body, list) or len(body) > limits.MAX_PROXIES:
-            raise bad_body(f"expected a list of at most {limits.MAX_PROXIES} proxies")
-        definitions = [
-            _parse_proxy(object_fields(item, f"proxy {number}"), f" at proxy {number}")
-            for number, item in enumerate(body, 1)
-        ]
         async with self._lock:
             has_added_proxy = False
             try:
@@ -178,6 +175,8 @@ class ProxyCollection:
                         has_added_proxy = True
                     elif await self._needs_replacement(current, definition):
                         await self._replace(definition)
+                    elif self._is_from_previous_run(definition.name):
+                        self._bound_since_start.add(definition.name)
                     populated.append(self.proxy(definition.name))
             finally:
                 if has_added_proxy:  # Persist all new proxies with a single write to disk.
@@ -260,8 +259,8 @@ class ProxyCollection:
         """Return whether a client created this proxy before the peer last started.
 
         toxiproxy forgets its proxies when it exits, whereas a peer persists them. Test suites rely on toxiproxy's
-        behavior and create the same proxies after every restart. Creating such a proxy again must therefore not be a
-        conflict.
+        behavior and create the same proxies after every restart. Such a proxy must therefore give up its name or its
+        port to a new proxy.
         """
         record = self._proxies.proxy(internal_proxy_name(name))
         return record is not None and record.toxiproxy_name == name and name not in self._bound_since_start
@@ -390,25 +389,34 @@ class ProxyCollection:
         self._toxics.pop(name, None)
 
     async def _with_port_reclaimed(self, definition: ProxyDefinition, bind: Callable[[], Awaitable[T]]) -> T:
-        """Call `bind`. If it fails and a disabled proxy holds the port, unbind that proxy and retry.
+        """Call `bind`. If it fails because of proxies that would have no port in toxiproxy, free the port and retry.
 
-        A proxy is unbound in this way only if a client has bound it since the peer started.
+        A proxy from a previous run is removed. A disabled proxy is unbound, but only if a client has bound it since the
+        peer started. The proxies that the peer's own user has added always keep their ports.
         """
         try:
             return await bind()
-        except HostEnvironmentError:
-            port = _port_of(definition.listen)
-            disabled_proxies = [
+        except HostEnvironmentError as error:
+            if error.details.get("reason") != os.strerror(errno.EADDRINUSE):
+                raise
+            port_holders = [
                 proxy
                 for proxy in self._definitions().values()
-                if not proxy.enabled and proxy.name in self._bound_since_start - {definition.name}
+                if proxy.name != definition.name
+                and proxy.name not in self._unbound
+                and _addresses_overlap(proxy.listen, error.details["address"])
             ]
-            port_holders = [proxy for proxy in disabled_proxies if _port_of(proxy.listen) == port]
-            if not port_holders:
+            if not port_holders or not all(map(self._may_lose_port, port_holders)):
                 raise
             for holder in port_holders:
-                await self._unbind(holder)
+                if self._is_from_previous_run(holder.name):
+                    await self._remove(holder.name)
+                else:
+                    await self._unbind(holder)
             return await bind()
+
+    def _may_lose_port(self, proxy: ProxyDefinition) -> bool:
+        return self._is_from_previous_run(proxy.name) or (not proxy.enabled and proxy.name in self._bound_since_start)
 
     async def _unbind(self, proxy: ProxyDefinition) -> None:
         """Release the port of a proxy, but keep its definition and its toxics."""
@@ -434,6 +442,8 @@ class ProxyCollection:
 
     async def _needs_replacement(self, current: ProxyDefinition, definition: ProxyDefinition) -> bool:
         """Return whether `populate` must replace the current proxy."""
+        if not definition.enabled and self._is_from_previous_run(current.name):
+            return True  # After a restart, toxiproxy would create the proxy anew, and thus disabled.
         if current.name not in self._unbound:
             return await self._would_change_addresses(definition)
         same_addresses = (current.listen, current.upstream) == (definition.listen, definition.upstream)
@@ -452,7 +462,23 @@ class ProxyCollection:
             )
 
 
-def _parse_proxy(fields: Json, location: str = "") -> ProxyDefinition:
+def proxy_entries(value: Any) -> list[Any]:
+    """Return the entries of a JSON list of proxies. Raise UsageError if the value is not a list, or is too long."""
+    if not isinstance(value, list) or len(value) > limits.MAX_PROXIES:
+        raise bad_body(f"expected a list of at most {limits.MAX_PROXIES} proxies")
+    return value
+
+
+def parse_proxies(body: Any) -> list[ProxyDefinition]:
+    """Return the proxies in the body of `POST /populate`. Raise UsageError if the body is invalid."""
+    return [
+        parse_proxy(object_fields(entry, f"proxy {number}"), f" at proxy {number}")
+        for number, entry in enumerate(proxy_entries(body), 1)
+    ]
+
+
+def parse_proxy(fields: Json, location: str = "") -> ProxyDefinition:
+    """Return the proxy that the fields define. Raise UsageError, with `location` after the field's name, if invalid."""
     for field_name in ("name", "upstream"):
         if not string_field(fields, field_name):
             raise missing_field(f"{field_name}{location}")
@@ -486,9 +512,12 @@ def _with_numeric_port(address: str) -> str:
     return address
 
 
-def _port_of(address: str) -> str:
-    _, _, port = address.rpartition(":")
-    return port
+def _addresses_overlap(first: str, second: str) -> bool:
+    """Return whether two numeric addresses have the same port, and either the same host or a wildcard host."""
+    first_host, first_port = parse_address(first, any_port=True)
+    second_host, second_port = parse_address(second, any_port=True)
+    has_wildcard_host = first_host in _WILDCARD_HOSTS or second_host in _WILDCARD_HOSTS
+    return first_port == second_port and (first_host == second_host or has_wildcard_host)
 
 
 def _has_numeric_host(listen: str) -> bool:

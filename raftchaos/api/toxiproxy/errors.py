@@ -23,6 +23,14 @@ MAX_JSON_DEPTH = 16  # This is generous: a list of proxies needs only three leve
 _NAME_HASH_DIGITS = 12
 
 
+class BadBodyError(UsageError):
+    """The body of a request is invalid. `reason` is the message without toxiproxy's prefix."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"bad request body: {reason}")
+        self.reason = reason
+
+
 def internal_proxy_name(client_name: str) -> str:
     """Return the name that raftchaos uses for the proxy that a client calls `client_name`.
 
@@ -44,7 +52,7 @@ def listen_error_message(error: HostEnvironmentError) -> str:
 
 def bad_body(problem: str) -> UsageError:
     """Return the 400 error for an invalid body."""
-    return UsageError(f"bad request body: {problem}")
+    return BadBodyError(problem)
 
 
 def missing_field(field: str) -> UsageError:
@@ -85,7 +93,7 @@ def toxic_exists() -> Conflict:
 def parse_json(data: bytes) -> Any:
     """Decode a JSON body. Raise UsageError if it is empty, invalid or too deeply nested."""
     if not data.strip():
-        raise bad_body("the body is empty, expected JSON")
+        raise bad_body("found nothing, expected JSON")
     try:
         value = json.loads(data, parse_constant=_reject_constant)
     except RecursionError:

@@ -16,12 +16,12 @@ from raftchaos import limits
 from raftchaos.address import is_loopback
 from raftchaos.api.auth import check_same_origin
 from raftchaos.api.server import listen_error
-from raftchaos.api.toxiproxy.collection import ProxyCollection
+from raftchaos.api.toxiproxy.collection import ProxyCollection, parse_proxies
+from raftchaos.api.toxiproxy.config_file import load_config_file
 from raftchaos.api.toxiproxy.errors import Json, listen_error_message, parse_json
 from raftchaos.api.toxiproxy.metrics import CONTENT_TYPE, render_metrics
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
-from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
-from raftchaos.files import read_bytes
+from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
 from raftchaos.http_server.server import HttpServer
 
@@ -57,12 +57,7 @@ class ToxiproxyServer:
             UsageError: The file cannot be read, or is invalid.
             HostEnvironmentError: A proxy cannot listen at its address.
         """
-        data = read_bytes(path)
-        try:
-            await self._collection.populate(parse_json(data), [])
-        except UsageError as error:
-            hint = 'it must have a list such as [{"name": "redis", "listen": "0.0.0.0:8666", "upstream": "redis:6379"}]'
-            raise UsageError(f"cannot load {path}: {error.message}", hint=hint) from error
+        await load_config_file(path, self._collection)
 
     async def start(self, host: str, port: int) -> int:
         """Listen at `host:port` and return the port. Port 0 selects a free one.
@@ -152,7 +147,7 @@ class ToxiproxyServer:
     async def _populate(self, request: web.Request) -> web.Response:
         populated: list[Json] = []
         try:
-            await self._collection.populate(await _read_json(request), populated)
+            await self._collection.populate(parse_proxies(await _read_json(request)), populated)
         except RaftchaosError as error:
             return _response_for_error(error, proxies=populated or None)
         return _json_response({"proxies": populated}, 201)
