@@ -332,11 +332,12 @@ def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool, f
 def _startup_error(name: str, log: Path) -> HostEnvironmentError:
     """Return the error for a peer that did not start.
 
-    If the log ends with an `error:` line, the message quotes that line. Otherwise it quotes the end of the log.
+    If the log ends with an error, the message quotes it without its prefix. Otherwise it quotes the end of the log.
     """
     log_tail = log.read_text(errors="replace")[-_LOG_TAIL_CHARACTERS:].strip()
-    if error_line := re.search(r"^error: (.+)\Z", log_tail, re.MULTILINE):
-        reason = error_line[1]
+    # An error may continue with indented lines and a line for its hint.
+    if logged_error := re.search(r"^error: (.+(?:\n(?: |hint: ).+)*)\Z", log_tail, re.MULTILINE):
+        reason = logged_error[1]
         hint = ""
     else:
         reason = log_tail

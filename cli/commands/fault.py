@@ -272,13 +272,22 @@ async def _with_short_error_paths(request: Awaitable[T]) -> T:
     try:
         return await request
     except InvalidDocument as error:
-        lines = []
-        for problem in error.details.get("problems", ()):
-            parameter = problem["path"].partition(".steps[0].")[2].removeprefix("parameters.")
-            lines.append(f"{parameter or problem['path']}: {problem['message']}")
+        problems = error.details.get("problems", ())
+        lines = [f"{_describe_invalid_field(problem['path'])}: {problem['message']}" for problem in problems]
         error.message = "\n  ".join(lines) or error.message
         error.hint = InspectWith("raftchaos fault types [NAME]", "the fault types and their parameters")
         raise
+
+
+def _describe_invalid_field(path: str) -> str:
+    """Return the words that introduce a problem at this path of the generated document.
+
+    A name never stands alone, because a parameter such as `error` would read as a second prefix of the message.
+    """
+    field = path.partition(".steps[0].")[2] or path
+    if field.startswith("parameters."):
+        return f'invalid parameter "{field.removeprefix("parameters.")}"'
+    return f"invalid {field}"
 
 
 async def _fetch_active_faults(

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.cli.local_peer import manual_start_reason
+from raftchaos.cli.local_peer import _startup_error, manual_start_reason
 from raftchaos.config import peer_settings
 
 
@@ -25,3 +25,10 @@ def test_a_proxy_that_grants_others_access_needs_a_manual_start(
 ) -> None:
     config = {"proxies": [{"name": "db", "listen": "127.0.0.1:7000", "upstream": "https://db.test", **proxy_fields}]}
     assert manual_start_reason(peer_settings({"data-dir": str(tmp_path)}, config), config) == reason
+
+
+@pytest.mark.parametrize("message", ["no port", "2 problems\n  first\n  second\nhint: correct them"])
+def test_the_error_of_a_peer_is_quoted_without_its_prefix(tmp_path: Path, message: str) -> None:
+    log = tmp_path / "peer.log"
+    log.write_text(f"starting\nerror: {message}\n")
+    assert _startup_error("shop", log).message == f"the peer shop did not start: {message}"

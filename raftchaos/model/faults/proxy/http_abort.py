@@ -50,7 +50,10 @@ class HttpAbortParameters(ResponseFaultParameters):
             has_error_fields = self.provider is not None or self.status_code is not None
             return FieldConflict("provider and statusCode only with ending: error") if has_error_fields else None
         if self.provider is None:
-            return MissingField("the provider whose error event ends the stream: anthropic, gemini or openai")
+            return MissingField(
+                'the parameter provider as well (anthropic, gemini or openai), because the ending "error" sends that '
+                "provider's error event"
+            )
         if self.after_bytes:
             return FieldConflict("afterEvents without afterBytes, since an error event follows a complete event")
         return None
