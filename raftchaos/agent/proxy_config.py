@@ -155,8 +155,9 @@ def _validate_inner_tls(config: ProxyConfig) -> None:
     if tls == "starttls" and config.certificate in ("", AUTO_CERTIFICATE):
         raise UsageError(
             "the TLS mode 'starttls' requires certificate and key files",
-            hint="if clients do not verify the certificate, a self-signed one is enough: "
-            "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`",
+            hint="if clients do not verify the certificate, a self-signed one is enough: on the peer's machine, run "
+            "`openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost -out tls.crt -keyout tls.key`, "
+            'and give the absolute paths: `--certificate "$PWD/tls.crt" --key "$PWD/tls.key"`',
         )
 
 

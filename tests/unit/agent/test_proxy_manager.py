@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import re
+import shlex
 import socket
 from pathlib import Path
 
@@ -316,6 +317,19 @@ async def test_invalid_settings_for_tls_within_a_protocol_are_refused(
 ) -> None:
     with pytest.raises(UsageError, match=message):
         await make_manager(tmp_path).add("db", "127.0.0.1:0", upstream, certificate, "", "", "", tls)
+
+
+async def test_the_options_that_the_hint_for_starttls_suggests_are_accepted(tmp_path: Path) -> None:
+    proxies = make_manager(tmp_path)
+    with pytest.raises(UsageError) as caught:
+        await proxies.add("db", "127.0.0.1:0", UPSTREAM, "", "", "", "", "starttls")
+    openssl_command, options = re.findall(r"`(.+?)`", str(caught.value.hint))
+    assert openssl_command.endswith("-out tls.crt -keyout tls.key")
+    write_certificate(tmp_path)  # This writes the same two files.
+    _, certificate, _, key = shlex.split(options.replace("$PWD", str(tmp_path)))
+    await proxies.add("db", "127.0.0.1:0", UPSTREAM, certificate, key, "", "", "starttls")
+    assert proxies.names() == ("db",)
+    proxies.close()
 
 
 async def test_a_privileged_port_is_explained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
