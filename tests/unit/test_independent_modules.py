@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from tests.support.paths import REPOSITORY_ROOT
 
 _SOURCE_DIRECTORIES = ("benchmarks", "cli", "docs", "examples", "grafana", "raftchaos", "tests")
+_POSSIBLE_TEST_MODULE = re.compile(r"conftest|test_(?<!def test_)")
 
 
 def _imported_names(source: str) -> Iterator[str]:
@@ -29,7 +31,7 @@ def _is_in_test_module(dotted_name: str) -> bool:
 
 
 def _imports_from_test_modules(source: str) -> list[str]:
-    if "test_" not in source and "conftest" not in source:
+    if not _POSSIBLE_TEST_MODULE.search(source):
         return []  # Skipping the parser here saves seconds.
     return [name for name in _imported_names(source) if _is_in_test_module(name)]
 

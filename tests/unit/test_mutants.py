@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import ast
+import functools
 from pathlib import Path
 
 import pytest
 
 from tests.mutants.catalogue import MUTANTS, Mutant
 from tests.mutants.switching import switched_off
+
+
+@functools.cache
+def _dump_of_original(source: str) -> str:
+    """Return the syntax tree of a module as text. Most modules have several mutants."""
+    return ast.dump(ast.parse(source))
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
@@ -18,4 +25,4 @@ def test_a_mutant_applies_to_its_module(mutant: Mutant) -> None:
     assert all((root / "tests" / test.partition("::")[0]).exists() for test in mutant.tests.split())
     source = (root / mutant.file).read_text()
     changed = ast.parse(switched_off(source, mutant))
-    assert ast.dump(changed) != ast.dump(ast.parse(source))
+    assert ast.dump(changed) != _dump_of_original(source)

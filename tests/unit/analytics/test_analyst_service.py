@@ -13,6 +13,7 @@ from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.core.ports.analyst_report import FORECAST_METRICS, TOO_FEW_MINUTES
 from raftchaos.core.stats.histogram import LogHistogram
+from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 
@@ -23,7 +24,7 @@ def record_minutes(service: AnalystService, clock: FakeClock, minutes: int, *, f
     """Record about fifty requests a minute for `minutes`."""
     generator = np.random.default_rng(int(clock.now))
     for _ in range(minutes):
-        for offset in np.sort(generator.uniform(0, 60, int(generator.poisson(50)))):
+        for offset in arrivals_in_a_minute(generator, int(generator.poisson(50))):
             at = clock.now + float(offset)
             service._analytics.record_event("request", at=at, endpoint="/cart", latency_ms=40.0, error=failing)
         clock.now += 60.0

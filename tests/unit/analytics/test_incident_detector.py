@@ -12,6 +12,7 @@ from raftchaos.analytics.anomalies.cascade import CascadeDetector
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.incident_detector import IncidentDetector
 from raftchaos.analytics.recording.store import ChaosAnalytics
+from tests.support.analytics.arrivals import arrivals_in_a_minute
 from tests.support.fakes.fake_clock import FakeClock
 
 START = 1_700_000_000 // 86_400 * 86_400
@@ -32,7 +33,7 @@ class DetectorHarness:
         """Record traffic for `minutes`, and return the types of the open incidents that were detected meanwhile."""
         for _ in range(minutes):
             count = int(self._random.poisson(mean))
-            at = self.clock.now + np.sort(self._random.uniform(0, 60, count))
+            at = self.clock.now + arrivals_in_a_minute(self._random, count)
             self.analytics.record_events(at, "request", endpoint=endpoint, latency_ms=40.0, error=error)
             self.clock.now += 60.0
         return [str(incident.type) for incident in self.detector.advance() if incident.closed_at is None]

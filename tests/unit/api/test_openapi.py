@@ -130,7 +130,8 @@ def _analyst_with_history(folder: Path) -> FakeAnalyst:
     analyst = FakeAnalyst(folder, "node-1", SystemClock())
     generator = np.random.default_rng(1)
     now = time.time()
-    timestamps = np.sort(generator.uniform(now - 3600, now, 6000))
+    # The requests come in bursts, because recording takes time for each distinct second.
+    timestamps = np.repeat(np.arange(now - 3600, now, 10.0), 16)
     failed = (generator.random(len(timestamps)) < 0.05) | ((now - 600 < timestamps) & (timestamps < now - 300))
     latency = generator.lognormal(4, 0.2, len(timestamps))
     analyst.desk._analytics.record_events(timestamps, "request", endpoint="/cart", latency_ms=latency, error=failed)

@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
+from raftchaos import portability
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
 from raftchaos.config import load_settings, read_config
 from tests.support.cli import CliResult
@@ -35,6 +36,8 @@ def init(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch, t
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv(PASSWORD_VARIABLE, PASSWORD)
+    # Listing the sockets takes long on a machine that other tests have left with thousands of closed connections.
+    monkeypatch.setattr(portability, "tcp_connections", list)
     return lambda *options: raftchaos("init", "--depends-on", "127.0.0.1:2", *options)
 
 

@@ -19,7 +19,7 @@ from raftchaos.cli.files import read_documents
 from raftchaos.config import load_settings, peer_settings, read_config
 from raftchaos.files import open_lock
 from raftchaos.model.loader import resolve
-from raftchaos.onboarding import peer
+from raftchaos.onboarding import dependencies, peer
 from raftchaos.onboarding.dependencies import Socket
 from raftchaos.subprocesses.local_peer import free_port
 from tests.support.cli import CliResult
@@ -31,7 +31,7 @@ INIT_OPTIONS = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--be
 def quiet_machine(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Socket]:
     """The sockets that the commands see on this machine. The list starts empty."""
     visible_sockets: list[Socket] = []
-    for module in (peer, init_prompts):
+    for module in (dependencies, peer, init_prompts):
         monkeypatch.setattr(module, "list_tcp_sockets", lambda: visible_sockets)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import os
 import subprocess
@@ -146,8 +147,13 @@ def test_the_snapshot_is_small_and_the_hash_is_cached() -> None:
     assert driver.machine.state_hash() != before
 
 
+@functools.cache
+def _busy_snapshot() -> bytes:
+    return busy_cluster().machine.snapshot()
+
+
 def _damaged(index: int, value: Any) -> bytes:
-    parts = msgpack.unpackb(busy_cluster().machine.snapshot())
+    parts = msgpack.unpackb(_busy_snapshot())
     parts[index] = value
     return bytes(msgpack.packb(parts))
 

@@ -12,6 +12,8 @@ from raftchaos.subprocesses.host_override import _override_hosts
 from raftchaos.subprocesses.trust_stores import _extend_java_keystore
 from tests.support.requirements import require_programs
 
+_QUICK_JVM_START = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
+
 
 def test_only_the_named_hosts_are_overridden() -> None:
     text = "127.0.0.1 localhost API.pay.test shop  # here\n::1 localhost\n192.0.2.1 api.pay.test\n\n# a comment"
@@ -33,7 +35,14 @@ def test_java_reads_its_store_with_and_without_the_usual_password(tmp_path: Path
     file.write_bytes(first)
 
     def keytool(*arguments: str, password: bool = True) -> str:
-        command = ["keytool", *arguments, "-keystore", str(store), *(["-storepass", "changeit"] * password)]
+        command = [
+            "keytool",
+            *_QUICK_JVM_START,
+            *arguments,
+            "-keystore",
+            str(store),
+            *(["-storepass", "changeit"] * password),
+        ]
         return subprocess.run(command, input="\n", capture_output=True, text=True, timeout=60, check=True).stdout
 
     keytool("-importcert", "-noprompt", "-storetype", before, "-alias", "first", "-file", str(file))

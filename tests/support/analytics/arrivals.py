@@ -1,0 +1,17 @@
+"""Arrival times of requests that are cheap to record."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+_BURST_OFFSETS = np.array([1.0, 20.0, 40.0, 59.0])
+
+
+def arrivals_in_a_minute(generator: np.random.Generator, count: int) -> NDArray[np.float64]:
+    """Return `count` random offsets within a minute, in seconds and in ascending order.
+
+    The requests come in four bursts, because recording takes time for each distinct second. This suits tests that
+    analyze whole minutes.
+    """
+    return _BURST_OFFSETS[np.sort(generator.uniform(0, len(_BURST_OFFSETS), count)).astype(int)]
