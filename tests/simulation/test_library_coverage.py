@@ -7,10 +7,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[2]
 SEEDS = 5
 
 
+@pytest.mark.simulation
 def test_the_simulation_runs_most_of_pysyncobj(tmp_path: Path) -> None:
     coverage = [sys.executable, "-m", "coverage"]
     data_file = f"--data-file={tmp_path / 'coverage'}"

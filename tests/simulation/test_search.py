@@ -29,6 +29,7 @@ from raftchaos.model.state.statuses import TaskStatus, Verdict
 from tests.simulation.cluster import Cluster
 from tests.simulation.script_actions import Actions
 from tests.simulation.world import World
+from tests.support.sweeps import sweep
 
 FAULTS = [{"name": name, "type": type_} for name, type_ in (("slow", "latency"), ("down", "http_error"))]
 DOWN = (1,)
@@ -102,7 +103,7 @@ def test_a_crash_of_the_search_ends_its_task_but_no_peer(monkeypatch: pytest.Mon
         assert summary.explanation.reasons == (SearchCrashed(),)
 
 
-@pytest.mark.parametrize("moment", ["looking", "in a duel", "after a finding"])
+@pytest.mark.parametrize("moment", sweep(["looking", "in a duel", "after a finding"], quick=["in a duel"]))
 def test_the_next_leader_continues(moment: str) -> None:
     world = World(f"a search {moment}")
     with Cluster(world, 3) as cluster:

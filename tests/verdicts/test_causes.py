@@ -10,6 +10,7 @@ import pytest
 from raftchaos.model.reasons.base import BaseReason
 from raftchaos.model.reasons.steady_state import FailingBeforeFaults, MachineOverloaded, SlowBeforeFaults
 from tests.support.reasons import reasons_of_type
+from tests.support.sweeps import sweep
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED
 from tests.verdicts.play import simulate
 from tests.verdicts.services import DOWN, ERRORS, HANGS, SLOW, Service
@@ -112,7 +113,7 @@ def test_a_resilient_service_passes_on_a_busy_machine() -> None:
 
 
 @pytest.mark.parametrize("source", [HTTP, LOAD])
-@pytest.mark.parametrize("polls_per_second", [1, 7, 100])
+@pytest.mark.parametrize("polls_per_second", sweep([1, 7, 100], quick=[7]))
 @pytest.mark.parametrize(("needs_dependency", "verdict"), [(False, INCONCLUSIVE), (True, PASSED)])
 def test_a_poller_neither_fakes_nor_hides_the_use_of_a_dependency(
     source: str, polls_per_second: int, needs_dependency: bool, verdict: str

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
+import pytest
+
 from tests.verdicts.oracle import FAILED, PASSED
 from tests.verdicts.play import simulate
 from tests.verdicts.services import ERRORS, Service
@@ -23,12 +25,14 @@ def count_verdicts(share: float) -> Counter[str]:
     return Counter(simulate(situation_with_errors(share), seed).verdict for seed in SEEDS)
 
 
+@pytest.mark.simulation
 def test_rare_errors_pass() -> None:
     verdicts = count_verdicts(0.01)
     assert verdicts[FAILED] == 0
     assert verdicts[PASSED] >= 18
 
 
+@pytest.mark.simulation
 def test_errors_above_the_limit_pass_only_if_hardly_any_was_seen() -> None:
     for seed in SEEDS:
         truth = simulate(situation_with_errors(0.12), seed)
@@ -45,6 +49,7 @@ def test_a_fault_that_affects_calls_at_random_is_checked_often_from_its_start() 
     assert not simulate(replace(harmless, steps=(Step(seconds=60, probability=0.12),))).extra_responses[0]
 
 
+@pytest.mark.simulation
 def test_frequent_errors_fail() -> None:
     verdicts = count_verdicts(0.3)
     assert verdicts[PASSED] == 0

@@ -11,20 +11,20 @@ from tests.verdicts.oracle import expected_verdicts
 from tests.verdicts.play import simulate
 from tests.verdicts.seeds import evaluate_seed
 
+QUICK_SEEDS = (59, 62, 64, 78, 84, 102, 111, 146, 153)
+"""The generated situations that `make test` checks. They reach code that the written cases do not."""
+
 known_bug = pytest.mark.xfail(strict=True, reason="the product judges it wrongly")
 
 
-@pytest.mark.parametrize("name", [pytest.param(name, marks=known_bug if name in OPEN else ()) for name in REGRESSIONS])
-def test_a_regression_case_gets_a_right_verdict(name: str) -> None:
+@pytest.mark.parametrize("name", REGRESSIONS)
+def test_a_regression_case_gets_a_right_verdict(name: str, request: pytest.FixtureRequest) -> None:
     situation, *verdicts = REGRESSIONS[name]
     truth = simulate(situation, has_jitter=False)
+    assert expected_verdicts(truth).verdicts == set(verdicts), "the oracle disagrees with the case"
+    if name in OPEN:
+        request.applymarker(known_bug)  # Only now, so that it does not excuse the oracle.
     assert truth.verdict in verdicts, truth.reason
-
-
-@pytest.mark.parametrize("name", REGRESSIONS)
-def test_the_oracle_agrees_with_a_regression_case(name: str) -> None:
-    situation, *verdicts = REGRESSIONS[name]
-    assert expected_verdicts(simulate(situation, has_jitter=False)).verdicts == set(verdicts)
 
 
 @pytest.mark.parametrize("name", SEED_REGRESSIONS)
@@ -43,6 +43,14 @@ def test_an_outage_in_which_the_asking_node_is_lost_is_no_hiccup() -> None:
     assert (missing.gap_ms, missing.errors is not None) == (about_seconds(4), True)
 
 
+@pytest.mark.parametrize("seed", QUICK_SEEDS)
+def test_a_generated_situation_gets_a_right_verdict(seed: int) -> None:
+    outcome = evaluate_seed(seed)
+    if outcome is not None:
+        assert outcome.wrong == (seed in OPEN_SEEDS), outcome.reason
+
+
+@pytest.mark.simulation
 @pytest.mark.parametrize("first", range(1, 161, 40))
 def test_generated_situations_get_right_verdicts(first: int) -> None:
     outcomes = [outcome for seed in range(first, first + 40) if (outcome := evaluate_seed(seed))]

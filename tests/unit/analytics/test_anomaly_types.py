@@ -239,6 +239,7 @@ def test_too_few_or_too_distant_failures_are_not_a_cascade(onsets: dict[str, int
     assert cascade_signals(onsets) == []
 
 
+@pytest.mark.simulation
 def test_single_failures_of_services_with_little_traffic_are_no_cascade() -> None:
     rng = np.random.default_rng(0)
     detector = CascadeDetector("error_ratio")

@@ -177,6 +177,7 @@ def test_a_nightly_job_is_part_of_the_season(minutes: int, height: float) -> Non
     assert components.seasonal[1440] == pytest.approx(job - job.mean(), abs=2.5)
 
 
+@pytest.mark.simulation
 def test_a_nightly_job_is_forecast_although_it_adds_little_variance() -> None:
     job = 15.0 * (np.arange(4 * 1440) % 1440 == 10)
     model = fit_model(Series.regular(0.0, 60.0, 100 + job + ar1(len(job), 0.0, 1)), 30)

@@ -13,6 +13,8 @@ import pytest
 from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.errors import NotFound, UsageError
+from tests.support.analytics.arrivals import arrivals_in_a_minute
+from tests.support.sweeps import sweep
 
 START = 1_700_000_000 // 3600 * 3600
 BURSTS = np.repeat([0.0, 20.0, 40.0, 59.0], 15)
@@ -29,7 +31,7 @@ def recorded(minutes: int, *, seed: int = 1, analytics: ChaosAnalytics | None = 
     for minute in range(begin, begin + minutes):
         count = int(generator.poisson(50))
         analytics.record_events(
-            START + 60 * minute + np.sort(generator.uniform(0, 60, count)),
+            START + 60 * minute + arrivals_in_a_minute(generator, count),
             "request",
             endpoint="/cart",
             latency_ms=40 * np.exp(generator.normal(0, 0.3, count)),
@@ -133,7 +135,7 @@ def test_the_impact_of_an_outage_is_measured() -> None:
     assert engine.impact(START - 9000, START - 8000) == []
 
 
-@pytest.mark.parametrize("begin", range(300, 310))
+@pytest.mark.parametrize("begin", sweep(range(300, 310), quick=[300, 309]))
 def test_the_impact_of_a_short_fault_does_not_depend_on_when_it_began(begin: int) -> None:
     """A time step that the fault covers only briefly represents neither the fault nor the baseline."""
     analytics = ChaosAnalytics()

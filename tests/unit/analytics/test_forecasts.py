@@ -107,6 +107,7 @@ def test_the_next_day_is_forecast_within_its_intervals(week: ForecastModel) -> N
     assert week.naive_forecast(24).tolist() == values[-48:-24].tolist()
 
 
+@pytest.mark.simulation
 def test_a_long_series_with_two_seasons_is_forecast_from_its_latest_part() -> None:
     count = MAX_HISTORY + 500
     signal = 5 * wave(count, 60) + 20 * wave(count, 1440)

@@ -50,6 +50,7 @@ def series(values: np.ndarray) -> Series:
     return Series.regular(1_700_000_000.0, 10.0, values)
 
 
+@pytest.mark.simulation
 def test_the_interval_of_a_change_has_about_its_nominal_coverage() -> None:
     covered = 0
     for number in range(60):

@@ -319,6 +319,7 @@ def test_a_trend_is_the_same_in_any_unit() -> None:
         assert other.p_value == pytest.approx(trend.p_value)
 
 
+@pytest.mark.simulation
 def test_sparse_readings_are_still_corrected_for_autocorrelation() -> None:
     """A host is sampled every ten seconds, while the last hour is returned in steps of one second."""
     false_trends = 0

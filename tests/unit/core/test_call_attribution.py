@@ -19,6 +19,7 @@ from raftchaos.core.evaluation.baseline.call_attribution import (
 from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.state.dependency_calls import DependencyUse
+from tests.support.sweeps import sweep
 
 FIRST_REQUEST_MS = 100_000
 QUIET_MS = 20_000
@@ -92,7 +93,7 @@ def uses(page: Page, polls_per_second: float, burst: int = 1) -> Counter[Depende
     return Counter(measure(rng, [page], poller(rng, polls_per_second, burst))[0].use for rng in rngs)
 
 
-@pytest.mark.parametrize("duration_ms", [2, 50, 400, 2000])
+@pytest.mark.parametrize("duration_ms", sweep([2, 50, 400, 2000], quick=[50]))
 @pytest.mark.parametrize("polls_per_second", [0, 0.3, 1, 100])
 def test_a_poller_is_not_mistaken_for_the_page(duration_ms: int, polls_per_second: float) -> None:
     results = uses(Page(duration_ms, calls=0), polls_per_second)
@@ -100,7 +101,7 @@ def test_a_poller_is_not_mistaken_for_the_page(duration_ms: int, polls_per_secon
     assert results[UNUSED] >= 0.8 * len(SEEDS)
 
 
-@pytest.mark.parametrize("duration_ms", [2, 50, 400, 2000])
+@pytest.mark.parametrize("duration_ms", sweep([2, 50, 400, 2000], quick=[50]))
 @pytest.mark.parametrize("polls_per_second", [0, 0.3, 1, 100])
 def test_a_single_call_per_request_is_never_denied(duration_ms: int, polls_per_second: float) -> None:
     results = uses(Page(duration_ms, calls=1), polls_per_second)

@@ -48,6 +48,7 @@ from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import to_plain
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
+from tests.support.sweeps import sweep
 
 NODES = ("n1", "n2", "n3", "n4")
 MODES = ("parallel", "sequential", "leaderAssigned", "peerToPeer")
@@ -255,7 +256,7 @@ class ClusterHistory(RuleBasedStateMachine):
 ClusterHistory.TestCase.settings = settings(
     max_examples=40, stateful_step_count=30, deadline=None, suppress_health_check=list(HealthCheck)
 )
-TestClusterHistory = pytest.mark.timeout(300)(ClusterHistory.TestCase)
+TestClusterHistory = pytest.mark.simulation(pytest.mark.timeout(300)(ClusterHistory.TestCase))
 
 
 def random_orchestration(rng: random.Random) -> Any:
@@ -316,7 +317,7 @@ def apply_random_action(history: ClusterHistory, rng: random.Random) -> None:
     rng.choices(actions, weights)[0][1]()
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", sweep(range(60), quick=(0, 1, 12, 29)))
 def test_a_random_history_keeps_the_invariants_and_finishes_all_tasks(seed: int) -> None:
     rng = random.Random(seed)
     history = ClusterHistory()

@@ -68,6 +68,7 @@ def finds_violation(**classes: type) -> bool:
     return False
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize(
     "classes",
     [
@@ -80,6 +81,7 @@ def test_the_schedules_detect_a_missing_lease_rule(classes: dict[str, type]) -> 
     assert finds_violation(**classes)
 
 
+@pytest.mark.simulation
 def test_the_schedules_detect_a_failure_timeout_that_is_too_short(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "NODE_FAILURE_TIMEOUT", limits.LEASE_SECONDS + limits.REVERT_BUDGET - 1)
     assert finds_violation()

@@ -15,6 +15,7 @@ from raftchaos.model.state.resolved import Pod, ResolvedOrchestration
 from raftchaos.model.state.runs import RunStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 from tests.support.core_tasks import pod_step
+from tests.support.sweeps import sweep
 
 NODES = ("n1", "n2", "n3", "n4")
 
@@ -51,7 +52,7 @@ def replace_random_pods(driver: StateMachineDriver, rng: random.Random) -> None:
         driver.must(ReplacePods(1, "t", pods, progress.last_ended_ms))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", sweep(range(40), quick=range(3)))
 def test_no_step_is_repeated_on_replacement_pods(seed: int) -> None:
     rng = random.Random(seed)
     driver = StateMachineDriver(len(NODES))

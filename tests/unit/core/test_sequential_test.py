@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from raftchaos.core.evaluation.sequential_test import SequentialBreachTest, binomial_tail_bound
+from tests.support.sweeps import sweep
 
 ERROR_OBJECTIVE = 0.01
 
@@ -30,7 +31,7 @@ def seconds_until_breach(
     return next((second for second in range(1, max_seconds + 1) if breach_test.observe(*next(buckets))), None)
 
 
-@pytest.mark.parametrize("seed", range(50))
+@pytest.mark.parametrize("seed", sweep(range(50), quick=range(3)))
 def test_healthy_traffic_is_never_a_breach(seed: int) -> None:
     assert (
         seconds_until_breach(SequentialBreachTest(ERROR_OBJECTIVE), traffic(seed, 50, ERROR_OBJECTIVE / 2), 3600)

@@ -59,6 +59,7 @@ from tests.support.core.state_machine_driver import (
 )
 from tests.support.probe_results import RESOLVER_DOWN, STATUS_503
 from tests.support.reasons import about_seconds, assert_reason, codes, reasons_of_type, slowed
+from tests.support.sweeps import sweep
 
 
 def start_task(driver: StateMachineDriver, *probes: ResolvedProbe, **changes: object) -> None:
@@ -374,7 +375,7 @@ def record_samples(driver: StateMachineDriver) -> list[TaskSample]:
     return sent
 
 
-@pytest.mark.parametrize("seconds", [5.5, 9.5, 12.0, 30.0])
+@pytest.mark.parametrize("seconds", sweep([5.5, 9.5, 12.0, 30.0], quick=[9.5]))
 @pytest.mark.parametrize("outage_seconds", [0.0, 3.0, 8.0])
 def test_a_new_leader_reaches_the_same_verdict(seconds: float, outage_seconds: float) -> None:
     """All samples are resent: during an outage, after the last fault, or while the service recovers."""

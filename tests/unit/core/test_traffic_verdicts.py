@@ -27,6 +27,7 @@ from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.statuses import ReasonCategory, TaskStatus
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.reasons import assert_reason, slowed
+from tests.support.sweeps import sweep
 
 LOAD_PROBE = ResolvedProbe("served", "traffic", {"load": "shoppers"}, {"errorShareBelow": 0.01})
 LOAD = ResolvedLoad("shoppers", LoadParameters(url="http://shop/", requests_per_second=50.0))
@@ -135,7 +136,7 @@ def test_successes_that_become_redirects_or_client_errors_are_failures(
     assert result.explanation.reasons[0].observation.errors.changed_status == status_class
 
 
-@pytest.mark.parametrize("share", [0.02, 0.3, 0.9])
+@pytest.mark.parametrize("share", sweep([0.02, 0.3, 0.9], quick=[0.3]))
 def test_the_usual_client_errors_of_healthy_traffic_are_not_failures(share: float) -> None:
     verdicts = [run_with_statuses("client_errors", share, share, seed=seed).verdict for seed in range(10)]
     assert verdicts == ["passed"] * 10

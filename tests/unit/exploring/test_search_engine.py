@@ -28,6 +28,7 @@ from tests.support.exploration.simulated_services import (
     SimulatedShop,
     random_shop,
 )
+from tests.support.sweeps import sweep
 
 CALLS = {
     "prices": SimulatedDependency(needed=True, fallbacks=("catalogue",)),
@@ -245,7 +246,7 @@ def test_a_fallback_that_is_used_once_without_any_fault_leaves_nothing_undecided
     assert set_states(shop, findings)["mail down + two down"][0] is FaultSetState.NEVER_TOGETHER
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", sweep(range(3), quick=[1]))
 def test_a_dependency_that_now_and_then_fails_by_itself_leaves_nothing_undecided(seed: int) -> None:
     class Flaky(SimulatedShop):
         def answer(self, endpoint: str, faults: FaultSet, *, caches: bool = True) -> ServiceResponse:
@@ -342,6 +343,7 @@ def test_the_findings_of_the_largest_search_fit_into_the_log() -> None:
     assert unpack(data, Findings).memory
 
 
+@pytest.mark.simulation
 @pytest.mark.parametrize("is_misled", [reports_false_weak_spot, reports_false_tolerance])
 def test_bursts_losses_and_elections_seldom_mislead_it(is_misled: Callable[[int, int], bool]) -> None:
     # `benchmarks/explore.py --errors` measures the error rate with hundreds of seeds.

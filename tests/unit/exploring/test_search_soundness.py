@@ -20,6 +20,7 @@ from raftchaos.core.explore.trial_tracker import Trial, TrialPurpose, TrialTrack
 from raftchaos.model.explore.findings import ExplorationEndReason, FaultSet, FaultSetState, Findings, UndecidedReason
 from tests.support.exploration.search_driver import SearchDriver, ServiceResponse
 from tests.support.exploration.simulated_services import FAULT_KINDS, SimulatedDependency, SimulatedShop
+from tests.support.sweeps import sweep
 
 CALLS = {"mail": SimulatedDependency(), "stock": SimulatedDependency(needed=True)}
 
@@ -184,7 +185,7 @@ def test_more_responses_of_4xx_than_usual_do_not_hold(seed: int, rise: float, ex
     )
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", sweep(range(2), quick=[0]))
 def test_weak_spots_behind_a_cache_are_found_and_not_called_never_together(seed: int) -> None:
     calls = {
         "db": SimulatedDependency(needed=True, cached=0.93, fallbacks=("copy",)),

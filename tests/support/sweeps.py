@@ -1,0 +1,26 @@
+"""Split a sweep over many simulated cases between `make test` and `make test-simulations`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TypeVar
+
+import pytest
+
+_Case = TypeVar("_Case")
+
+
+def sweep(cases: Iterable[_Case], *, quick: Collection[_Case]) -> list[object]:
+    """Return the values for `pytest.mark.parametrize`, with the marker `simulation` on all but the quick cases.
+
+    Args:
+        cases: The values of a single argument, such as seeds.
+        quick: The cases that `make test` runs. Choose a few that together reach the lines that the whole sweep reaches.
+
+    Raises:
+        ValueError: A quick case is not among the cases.
+    """
+    all_cases = list(cases)
+    if unknown := [case for case in quick if case not in all_cases]:
+        raise ValueError(f"the quick cases {unknown} are not part of the sweep; remove them or correct their names")
+    return [case if case in quick else pytest.param(case, marks=pytest.mark.simulation) for case in all_cases]
