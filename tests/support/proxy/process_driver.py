@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
+import signal
 import socket
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Self
+from unittest import mock
 
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
@@ -21,6 +24,7 @@ from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.local_peer import free_port
+from tests.support.waiting import until
 
 LEASE_SECONDS = 60.0
 _run_numbers = itertools.count()
@@ -180,6 +184,13 @@ class ProxyProcessDriver:
         complete = parse_model_or_raise(FAULTS[fault].parameters, parameters).to_document()
         await self.process.inject(FaultSpec(run, fault, proxy, complete, seed, boot_time() + lease))
         return run
+
+    async def lose_process(self, signal_number: signal.Signals) -> None:
+        """Kill or freeze the proxy process, and return once the supervisor has given it up."""
+        assert self.process.pid is not None
+        os.kill(self.process.pid, signal_number)
+        with mock.patch.dict(ProxyClient.call.__kwdefaults__, timeout=0.2):  # The process will never respond.
+            await until(lambda: not self.process.ready)
 
     async def get(self, target: str = "/", name: str = "web") -> tuple[int, bytes]:
         """Send one request on a new connection, and return the status and the body."""

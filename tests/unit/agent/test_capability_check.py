@@ -30,6 +30,8 @@ from raftchaos.model.state.resolved import (
 from raftchaos.model.state.statuses import CoordinationMode
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
+pytestmark = pytest.mark.usefixtures("virtual_clock")
+
 CAPABLE_WITH_ACTION = StepCapability(actions="fills 1 GiB")
 
 

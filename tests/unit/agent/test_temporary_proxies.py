@@ -24,6 +24,8 @@ from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
+pytestmark = pytest.mark.usefixtures("forked_proxies")
+
 PING = b"*1\r\n$4\r\nPING\r\n"
 OWN_PORT = 7480
 TIMEOUT_SECONDS = 20

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.faults.journal.records import UndoRecord
 from raftchaos.faults.runtime.drift import take_inventory
@@ -69,6 +71,7 @@ async def test_each_target_is_marked_separately() -> None:
     assert marks == [ObservedFault.MISSING, ""]
 
 
+@pytest.mark.usefixtures("virtual_clock")
 async def test_a_fault_that_cannot_be_observed_is_marked_unreadable() -> None:
     for observed in (None, ProxyUnavailable("it does not answer"), "hangs"):
         assert [row[4] for row in await inventory_rows(observed)] == [ObservedFault.UNREADABLE]

@@ -32,6 +32,8 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.usefixtures("forked_proxies")
+
 CLOCK = SystemClock()
 RUN = "t/1/0/a/1"
 

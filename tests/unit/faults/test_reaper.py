@@ -173,8 +173,12 @@ def test_a_main_process_that_never_had_a_lease_is_not_considered_frozen(world: R
 def test_the_reaper_exits_after_the_main_process_even_if_the_journal_is_damaged(world: ReaperDriver) -> None:
     main = world.start_main()
     reaper = world.start_reaper(main)
+    # If the reaper saw the record before the damage, it would keep trying to mark it as done for half a minute.
+    reaper.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, reaper.pid, os.WSTOPPED)
     world.open_record()
     (world.data_dir / "undo" / "journal").write_bytes(b"something else")
+    reaper.send_signal(signal.SIGCONT)
     main.kill()
     assert reaper.wait(WAIT_SECONDS) == 0
 

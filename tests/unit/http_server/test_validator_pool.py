@@ -16,10 +16,13 @@ import pytest
 from raftchaos import limits
 from raftchaos.core.planning import dry_run
 from raftchaos.errors import Busy, InvalidDocument, RaftchaosError, TooLarge
+from raftchaos.http_server import validator_pool
 from raftchaos.http_server.validator_pool import ValidatorPool, check_text
 from raftchaos.model.api.tasks import PreviewAnswer
 from raftchaos.model.faults.catalog import FAULTS
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
+from tests.support.processes.capture_driver import has_exited
+from tests.support.waiting import until
 
 
 def experiment(probes: int, pattern: str) -> dict[str, Any]:
@@ -127,8 +130,11 @@ async def test_a_process_that_was_killed_is_replaced() -> None:
     pool = ValidatorPool()
     for _ in range(2):
         await pool.validate_submission("bob", "request", ORDINARY)
-        for process in psutil.Process().children(recursive=True):
+        assert validator_pool._fork_server is not None
+        fork_server = psutil.Process(validator_pool._fork_server[0].pid)
+        processes = [fork_server, *fork_server.children()]
+        for process in processes:
             # The worker that validated the document exits by itself.
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.kill()
-                process.wait()
+        await until(lambda processes=processes: all(has_exited(process.pid) for process in processes))

@@ -112,11 +112,15 @@ async def test_a_clock_that_is_ahead_does_not_use_up_the_time_for_the_recovery(n
     assert (await node.findings()).waited_seconds < 600
 
 
-async def test_a_producer_that_hangs_after_one_job_does_not_pass(node: Node, tmp_path: Path) -> None:
+async def test_a_producer_that_hangs_after_one_job_does_not_pass(
+    node: Node, tmp_path: Path, skip_time: Callable[[float], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
     await node.recorder.write()
     (tmp_path / "hang").touch()
     node.end_faults(seconds_ago=3600)
+    monkeypatch.setattr(node.recorder, "_timeout_seconds", 0.1)  # The next job will never get a reply.
     await node.recorder.write()
+    skip_time(10)
 
     assert isinstance((await node.findings()).failure, ProducerUnresponsive)
 

@@ -28,6 +28,8 @@ from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.tls.peer_identities import CLUSTER, FakeWallClock, certify, founder, join_cluster, peer
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.usefixtures("virtual_clock")
+
 RENEWAL_DUE_SECONDS = 4 * 24 * 3600.0
 
 

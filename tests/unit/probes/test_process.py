@@ -204,9 +204,13 @@ async def test_a_load_ends_with_the_lease(counted: tuple[str, list[float]]) -> N
     await until(lambda: buckets, 60.0)
     assert not arrivals, "there is no lease yet"
     for _ in range(2):
-        end = SystemClock.boot() + 3.0
-        process.on_renewed(end, 1)
-        await until(lambda end=end: arrivals and SystemClock.boot() > end + 1.0, 60.0)
+        earlier_arrivals = len(arrivals)
+        async with asyncio.timeout(60):
+            while len(arrivals) == earlier_arrivals:
+                end = SystemClock.boot() + 0.5
+                process.on_renewed(end, 1)
+                await asyncio.sleep(0.1)
+        await until(lambda end=end: SystemClock.boot() > end + 1.0, 60.0)
         assert max(arrivals) < end + 0.5
     process.set_loads({})
     await until(lambda: sum(bucket.counts["type"]["load"][0] for _, bucket in buckets) == len(arrivals), 60.0)

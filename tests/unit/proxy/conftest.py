@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos import limits
 from raftchaos.clock import SystemClock
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.proxy.process_driver import ProxyProcessDriver
@@ -18,7 +19,13 @@ def socket_path(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-async def process(socket_path: Path, tmp_path: Path) -> AsyncIterator[ProxySupervisor]:
+def frequent_pings(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the supervisor fetch traffic buckets and log records almost as soon as they exist."""
+    monkeypatch.setattr(limits, "CONTROL_PING_INTERVAL", 0.05)
+
+
+@pytest.fixture
+async def process(socket_path: Path, tmp_path: Path, forked_proxies: None) -> AsyncIterator[ProxySupervisor]:
     """A supervised proxy process."""
     supervisor = ProxySupervisor(socket_path, SystemClock(), log_path=tmp_path / "proxy.log")
     await supervisor.start()

@@ -25,6 +25,8 @@ from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import spare_ports
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.usefixtures("forked_proxies")
+
 
 async def serve_redirect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Redirect a client to the address that its request names."""

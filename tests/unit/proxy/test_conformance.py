@@ -16,6 +16,8 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
 
+pytestmark = pytest.mark.usefixtures("forked_proxies")
+
 
 @dataclass
 class Subject:

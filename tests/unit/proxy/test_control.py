@@ -180,8 +180,7 @@ async def test_a_fault_reverted_during_injection_is_not_restored_after_a_restart
     await world.process.revert("amid")
     await injection
     os.kill(world.process.pid, signal.SIGKILL)
-    await until(lambda: not world.process.ready)
-    await until(lambda: world.process.ready)
+    await until(lambda: world.process.restarts == 1)
     assert await world.process.types_and_proxies() == {}
 
 

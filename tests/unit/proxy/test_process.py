@@ -22,6 +22,12 @@ from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, co
 from tests.support.waiting import until
 
 
+@pytest.fixture
+def forked_proxies() -> None:
+    """Override the fixture of this name, because these tests are about how the supervisor starts its processes."""
+
+
+@pytest.mark.usefixtures("frequent_pings")
 @pytest.mark.parametrize("signal_number", [signal.SIGKILL, signal.SIGSTOP])
 async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
     world: ProxyProcessDriver, signal_number: signal.Signals
@@ -30,8 +36,7 @@ async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
     assert (await world.get())[0] == 503
     before = (await world.process.effects())[run]["touched"]
     old_pid = world.process.pid
-    os.kill(old_pid, signal_number)
-    await until(lambda: not world.process.ready)
+    await world.lose_process(signal_number)
     # The port is still open, so the connection waits for the next process.
     reader, writer = await world.connect()
     await until(lambda: world.process.ready)
@@ -45,8 +50,7 @@ async def test_a_lost_process_is_replaced_with_its_ports_and_faults(
 
 async def test_faults_of_a_lost_process_count_as_reverted(world: ProxyProcessDriver) -> None:
     run = await world.inject("http_error")
-    os.kill(world.process.pid, signal.SIGKILL)
-    await until(lambda: not world.process.ready)
+    await world.lose_process(signal.SIGKILL)
     await world.process.revert(run)
     await until(lambda: world.process.ready)
     assert (await world.get())[0] == 200
@@ -80,6 +84,7 @@ sys.exit(__main__.main())
 """
 
 
+@pytest.mark.usefixtures("frequent_pings")
 async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     child = subprocess.Popen([sys.executable, "-c", BUSY_PROXY_SCRIPT, "--socket", str(socket_path)])  # noqa: ASYNC220
     process = ProxySupervisor(socket_path, SystemClock())
@@ -89,7 +94,6 @@ async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeyp
         assert process.pid == child.pid
         assert ProxyClient.call.__kwdefaults__ is not None
         monkeypatch.setitem(ProxyClient.call.__kwdefaults__, "timeout", 0.2)
-        monkeypatch.setattr(limits, "CONTROL_PING_INTERVAL", 0.05)
         checks = []
         is_hung = ProxyProcessHandle.is_hung
         monkeypatch.setattr(
@@ -98,7 +102,7 @@ async def test_a_process_that_is_busy_is_not_replaced(socket_path: Path, monkeyp
         await until(lambda: len(checks) >= 2)
         assert (process.pid, process.restarts) == (child.pid, 0)
     finally:
-        await process.stop()
+        await process.stop(shutdown=False)  # The busy process would not get the request in time.
         child.kill()
         child.wait()
 
@@ -208,6 +212,7 @@ async def test_an_orphaned_process_exits_after_its_timeout(socket_path: Path) ->
         await ProxyClient.connect(socket_path)
 
 
+@pytest.mark.usefixtures("frequent_pings")
 async def test_log_records_of_the_proxy_are_forwarded_to_the_main_process(
     world: ProxyProcessDriver, caplog: pytest.LogCaptureFixture
 ) -> None:

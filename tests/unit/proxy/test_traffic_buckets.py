@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 
 import pytest
@@ -22,6 +21,8 @@ from raftchaos.proxy.stats.counters import endpoint_of
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer, read_response
 from tests.support.waiting import until
+
+pytestmark = pytest.mark.usefixtures("frequent_pings")
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
@@ -214,9 +215,8 @@ async def test_a_bucket_counts_the_arrivals_at_each_proxy(world: ProxyProcessDri
 
         def has_enough() -> bool:
             arrivals.extend(TrafficBucket.decode(data).arrivals.get("web") for data in world.process.take_buckets())
-            return len(arrivals) >= minimum and (
-                None in arrivals or sum(max(counts) for counts in arrivals if counts) >= minimum
-            )
+            # One further bucket shows that nothing is counted twice.
+            return None in arrivals or sum(max(counts) for counts in arrivals[:-1] if counts) >= minimum
 
         await until(has_enough)
         return arrivals
@@ -255,9 +255,7 @@ async def test_the_main_process_keeps_traffic_counters_without_querying_the_prox
     """A scrape does not wait for a hung process, and counters do not decrease when that process ends."""
     await world.get()
     await until(lambda: world.process.traffic.requests["2xx"] == 1)
-    assert world.process.pid
-    os.kill(world.process.pid, signal.SIGSTOP)
-    await until(lambda: not world.process.ready)
+    await world.lose_process(signal.SIGSTOP)
     assert world.process.traffic.requests["2xx"] == 1
     await until(lambda: world.process.ready)
 

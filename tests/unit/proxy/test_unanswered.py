@@ -23,6 +23,8 @@ from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 from tests.support.waiting import until
 
+pytestmark = pytest.mark.usefixtures("frequent_pings")
+
 REQUEST = b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 

@@ -1,4 +1,7 @@
-"""The scan runner, against small services in this process whose dependencies are behind real proxies."""
+"""The scan runner, against small services in this process whose dependencies are behind real proxies.
+
+Everything runs on one event loop in virtual time, so a busy machine cannot make a healthy call time out.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,6 @@ import asyncio
 import contextlib
 import itertools
 import socket
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 
@@ -14,7 +16,6 @@ import aiohttp
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.core.scan.knowledge import Knowledge
@@ -25,23 +26,18 @@ from raftchaos.model.scan.progress import TrialStarted
 from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, ScanResult
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan import health, learner, runner, sends, tracer, trial_runner
 from raftchaos.scan.learner import learn
 from raftchaos.scan.runner import Scanner
 from raftchaos.scan.tracer import Tracer
 from tests.support.services.ok_service import ok_service
+from tests.support.virtual_time import VirtualClock
 
 RUN = "s/1/0/n1/1#0"
 SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
 CLIENT_TIMEOUT_SECONDS = 0.2
-TIMEOUT_SLICES = 8
-
-
-async def wait_for_task(task: asyncio.Task[bool], timeout: float | None) -> None:
-    """Wait for a task in slices of the timeout, so that a pause of this process does not make a healthy call fail."""
-    for _ in range(TIMEOUT_SLICES):
-        if not task.done():
-            await asyncio.wait([task], timeout=None if timeout is None else timeout / TIMEOUT_SLICES)
 
 
 class Dependencies:
@@ -59,19 +55,19 @@ class Dependencies:
             listener = socket.create_server(("127.0.0.1", 0))
             listener.setblocking(False)
             self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
-            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, SystemClock.boot() + 100))
-        self._plane.exchange_scan(ScanCommand(RUN, SystemClock.boot(), True))
+            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 100))
+        self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
 
     async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
         self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
-        command = ScanCommand(RUN, SystemClock.boot(), sequence=next(self._sequence), faults=self.faults)
+        command = ScanCommand(RUN, self._plane.clock.boot(), sequence=next(self._sequence), faults=self.faults)
         return self._plane.exchange_scan(command).trace
 
     async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
         """Call a dependency once, and return whether that succeeded."""
         async with asyncio.TaskGroup() as tasks:
             call = tasks.create_task(self._post(f"http://{self._addresses[name]}/items{query}"))
-            await wait_for_task(call, timeout)
+            await asyncio.wait([call], timeout=timeout)
             call.cancel()
         return not call.cancelled() and call.result()
 
@@ -122,8 +118,11 @@ class FragileService:
 
 
 @pytest.fixture
-async def dependencies() -> AsyncIterator[Dependencies]:
-    plane = DataPlane(SystemClock())
+async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
+    for module in (health, learner, runner, sends, tracer, trial_runner):
+        monkeypatch.setattr(module, "now", virtual_clock.boot)
+    monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
+    plane = DataPlane(virtual_clock)
     async with ok_service() as upstream, http_session() as client:
         opened = Dependencies(plane, client)
         await opened.open(upstream)
@@ -166,19 +165,21 @@ async def test_a_request_that_is_queued_behind_a_held_call_is_not_blamed(depende
     assert PassedCheck(CheckName.TIMEOUT, "GET /careful", "a") in result.passed
 
 
-async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(dependencies: Dependencies) -> None:
+async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(
+    dependencies: Dependencies, virtual_clock: VirtualClock
+) -> None:
     open_until = 0.0
     failure_statuses = itertools.chain([401], itertools.repeat(503))
 
     async def guarded() -> int:
         nonlocal open_until
-        if SystemClock.boot() < open_until:
+        if virtual_clock.boot() < open_until:
             return 503
         if await dependencies.call("a", timeout=0.5):
             return 200
         status = next(failure_statuses)
         if status == 401:
-            open_until = SystemClock.boot() + 0.3
+            open_until = virtual_clock.boot() + 0.3
         return status
 
     async def poll() -> None:
@@ -197,21 +198,23 @@ async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(depe
     assert (CheckName.WRONG_STATUS, NotReachedReason.NOT_REPRODUCED) in not_reached
 
 
-async def test_a_pause_of_the_machine_does_not_hide_a_poller(dependencies: Dependencies) -> None:
-    last_send_at = SystemClock.boot()
+async def test_a_pause_of_the_machine_does_not_hide_a_poller(
+    dependencies: Dependencies, virtual_clock: VirtualClock
+) -> None:
+    last_send_at = virtual_clock.boot()
 
     async def cart() -> int:
         nonlocal last_send_at
-        last_send_at = SystemClock.boot()
+        last_send_at = virtual_clock.boot()
         return 200
 
     async def poll() -> None:
         has_paused = False
         while True:
             await asyncio.sleep(0.02)
-            if not has_paused and SystemClock.boot() - last_send_at > 0.08:  # The idle period has just begun.
+            if not has_paused and virtual_clock.boot() - last_send_at > 0.13:  # Sends are never this far apart.
                 has_paused = True
-                time.sleep(0.6)  # noqa: ASYNC251 - The scan, the service and the proxies must all stand still.
+                virtual_clock.suspend(0.6)
             await dependencies.call("a", query="?poll")
 
     knowledge = Knowledge(SETTINGS)
@@ -220,7 +223,7 @@ async def test_a_pause_of_the_machine_does_not_hide_a_poller(dependencies: Depen
         await learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None)
         poller.cancel()
 
-    assert len(knowledge.background.calls) > 3
+    assert len(knowledge.background.calls) > 15
 
 
 async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
@@ -234,7 +237,7 @@ async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(depe
 
         async def cart() -> int:
             call = calls.create_task(call_on_single_connection())
-            await wait_for_task(call, 0.4)
+            await asyncio.wait([call], timeout=0.4)
             return 200 if call.done() and call.result() else 503
 
         settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
