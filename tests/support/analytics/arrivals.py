@@ -14,4 +14,5 @@ def arrivals_in_a_minute(generator: np.random.Generator, count: int) -> NDArray[
     The requests come in four bursts, because recording takes time for each distinct second. This suits tests that
     analyze whole minutes.
     """
-    return _BURST_OFFSETS[np.sort(generator.uniform(0, len(_BURST_OFFSETS), count)).astype(int)]
+    burst_indices: NDArray[np.int64] = np.sort(generator.uniform(0, len(_BURST_OFFSETS), count)).astype(int)
+    return _BURST_OFFSETS[burst_indices]

@@ -29,6 +29,7 @@ from tests.support.protocols.kafka_wire import (
     versions,
 )
 from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.sweeps import sweep
 
 TOPIC_APIS = ("Produce", "Fetch", "ListOffsets", "OffsetCommit", "Metadata")
 GROUP_APIS = ("FindCoordinator", "JoinGroup", "SyncGroup", "Heartbeat", "OffsetFetch")
@@ -212,7 +213,7 @@ def test_requests_are_counted_by_name_with_their_errors(kind: str) -> None:
     ]
 
 
-@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.parametrize("seed", sweep(range(15), quick=range(3)))
 def test_each_request_gets_its_own_answer(seed: int) -> None:
     """This holds in any pipeline, whenever faults start and end. Refused requests do not reach the broker."""
     rng = random.Random(seed)

@@ -12,6 +12,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.documents import resolve_experiment
 from tests.support.protocols.mysql_wire import CLIENT_PROTOCOL_41, MYSQL_GREETING, mysql_connection, mysql_packet
 from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.sweeps import sweep
 
 READ_ONLY = b"The MariaDB server is running with the --read-only option"
 
@@ -26,7 +27,7 @@ def split_packets(data: bytes) -> list[tuple[int, bytes]]:
     return packets
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", sweep(range(40), quick=range(10)))
 def test_each_statement_is_executed_or_refused(seed: int) -> None:
     rng = random.Random(seed)
     driver = mysql_connection()

@@ -16,9 +16,10 @@ from tests.support.protocols.postgresql_wire import (
     split_postgresql_messages,
 )
 from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.sweeps import sweep
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", sweep(range(60), quick=range(10)))
 def test_each_statement_is_executed_or_refused(seed: int) -> None:
     """This holds in any chunking, and whenever a fault starts and ends."""
     rng = random.Random(seed)

@@ -10,11 +10,12 @@ from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from tests.support.protocols.redis_wire import COMMAND_DENIED, FakeRedisServer, redis_command, split_redis_replies
 from tests.support.proxy.engine_driver import EngineDriver, fault
+from tests.support.sweeps import sweep
 
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", sweep(range(60), quick=range(10)))
 def test_each_command_gets_its_own_reply(seed: int) -> None:
     """This holds in any pipeline or transaction, whenever a fault starts and ends. Refused commands are not run."""
     rng = random.Random(seed)
