@@ -26,7 +26,7 @@ help:
 	@echo "make test-simulations run the tests that check many random seeds and simulated histories"
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
-	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (about 35 minutes)"
+	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (under half an hour)"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
@@ -83,7 +83,7 @@ coverage: $(READY)
 # Three workers run the busy tests, and a fourth runs those that mostly wait (tests/system/conftest.py). `test-pods` and
 # `test-vm` are separate targets, because Kubernetes needs the whole machine and the emulator needs a whole CPU.
 test-system: $(READY)
-	$(PYTEST) -v --timeout 300 -n 4 --dist loadgroup --no-loadscope-reorder -p no:cacheprovider \
+	$(PYTEST) -v --timeout 300 -n 4 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
 	  -m 'not (kubernetes or vm or soak)' tests/system
 
 # Each service is tested twice, with its own peer. Use JOBS=4 on a busy machine, and WORDS=redis to select by name.
