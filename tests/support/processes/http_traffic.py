@@ -86,8 +86,8 @@ def probe(port: int, path: str = "/", timeout: float = 5.0) -> tuple[float, floa
     outcome: int | str
     try:
         connection.request("GET", path)
-        response = connection.getresponse()
-        response.read()
+        with connection.getresponse() as response:
+            response.read()
         outcome = response.status
     except (OSError, http.client.HTTPException) as error:
         outcome = type(error).__name__

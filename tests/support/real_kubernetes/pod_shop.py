@@ -222,5 +222,6 @@ def _get_index_page(address: str, port: int) -> tuple[int, str]:
     connection = http.client.HTTPConnection(address, port, timeout=2)
     with contextlib.closing(connection):
         connection.request("GET", "/index.html")
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
+        # The response can take over the socket, and must then be closed even if reading it fails.
+        with connection.getresponse() as answer:
+            return answer.status, answer.read().decode()
