@@ -96,6 +96,7 @@ class SystemTestScheduler(LoadFileScheduling):  # type: ignore[misc]
         return nodeid if _is_isolated(nodeid) else str(super()._split_scope(nodeid))
 
 
+@pytest.hookimpl(optionalhook=True)  # The virtual machine runs pytest without xdist.
 def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> SystemTestScheduler | None:
     """Use the custom scheduler for `--dist loadfile`."""
     return SystemTestScheduler(config, log) if config.getvalue("dist") == "loadfile" else None
