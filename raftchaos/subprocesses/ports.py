@@ -58,7 +58,8 @@ def _reserve_block() -> range:
     """Reserve a block until this process exits, and return its ports except the one that holds the reservation."""
     last_error = None
     # A random order makes it unlikely to get the block of a process that has just exited, whose servers may restart.
-    for first_port in random.sample(_BLOCK_STARTS, len(_BLOCK_STARTS)):
+    # The global generator would repeat the order if the user's tests seed it.
+    for first_port in random.SystemRandom().sample(_BLOCK_STARTS, len(_BLOCK_STARTS)):
         with socket.socket(type=socket.SOCK_DGRAM) as reservation:
             try:
                 reservation.bind((_LOOPBACK, first_port))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import random
 import socket
 import subprocess
 import sys
@@ -33,6 +34,12 @@ def test_processes_that_run_at_the_same_time_share_no_port() -> None:
             assert process.stdout is not None
             ports += process.stdout.readline().split()
     assert len(set(ports)) == 4 * PORTS_PER_PROCESS
+
+
+def test_choosing_ports_does_not_advance_the_global_random_generator() -> None:
+    state = random.getstate()
+    free_ports(99)  # This takes a whole new block.
+    assert random.getstate() == state
 
 
 def test_consecutive_ports_are_not_returned_again() -> None:
