@@ -33,6 +33,8 @@ _LINGER_SECONDS: Final = 0.06
 """How long after a response further calls are awaited, such as one that saves the session."""
 _MAX_JITTER_SECONDS: Final = 0.06
 """The longest random pause before a send. At a steady pace, each send could coincide with a call of a poller."""
+_MAX_JITTER_AMONG_TRAFFIC_SECONDS: Final = _IDLE_SECONDS
+"""The longest pause before a send that must rule out a coincidence. It has to span the period of a poller."""
 
 
 async def learn(
@@ -48,7 +50,7 @@ async def learn(
         timeout = knowledge.settings.timeout_seconds if request.is_concurrent else knowledge.settings.budget_seconds
         samples = samples_by_traits[traits] = []
         while not has_enough_samples(traits, samples):
-            samples.append(await _sample(request, timeout, tracer))
+            samples.append(await _sample(request, timeout, _MAX_JITTER_SECONDS, tracer))
 
     # This comes last, because a service that has just started is still busy with migrations and the like.
     longest_send = max(
@@ -62,14 +64,15 @@ async def learn(
     idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
     knowledge.background = await _watch_idle_service(tracer, idle_seconds)
     knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
+    timeout = knowledge.settings.timeout_seconds
     for request, (traits, samples) in zip(requests, samples_by_traits.items(), strict=True):
         while needs_another_send(traits, samples, knowledge.background):
-            samples.append(await _sample(request, knowledge.settings.timeout_seconds, tracer))
+            samples.append(await _sample(request, timeout, _MAX_JITTER_AMONG_TRAFFIC_SECONDS, tracer))
         knowledge.profiles[traits.name] = learn_profile(traits, samples, knowledge.background)
 
 
-async def _sample(request: ScanRequest, timeout: float, tracer: Tracer) -> Sample:
-    await tracer.watch(random.uniform(0.0, _MAX_JITTER_SECONDS))
+async def _sample(request: ScanRequest, timeout: float, max_jitter_seconds: float, tracer: Tracer) -> Sample:
+    await tracer.watch(random.uniform(0.0, max_jitter_seconds))
     await tracer.refresh()
     tracer.forget()
     async with Sends(tracer) as sends:

@@ -226,6 +226,28 @@ async def test_a_pause_of_the_machine_does_not_hide_a_poller(
     assert len(knowledge.background.calls) > 15
 
 
+async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call_is_attributed(
+    dependencies: Dependencies,
+) -> None:
+    async def cart() -> int:
+        await dependencies.call("a")
+        await asyncio.sleep(0.07)  # Four sends of this duration cannot rule out a coincidence.
+        return 200
+
+    async def use_as_other_client() -> None:
+        while True:
+            await asyncio.sleep(0.13)
+            await cart()
+
+    knowledge = Knowledge(SETTINGS)
+    async with asyncio.TaskGroup() as tasks:
+        other_client = tasks.create_task(use_as_other_client())
+        await learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None)
+        other_client.cancel()
+
+    assert knowledge.profiles["GET /cart"].dependencies == ("a",)
+
+
 async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
     connection = asyncio.Lock()
 
