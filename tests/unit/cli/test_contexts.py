@@ -14,6 +14,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.errors import Unreachable
 from raftchaos.identity import unix_socket
+from raftchaos.portability import short_socket_path
 
 LOCAL_ADDRESS = DEFAULT_API
 REMOTE_ADDRESS = "node-1.example:7480"
@@ -26,7 +27,9 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: [tmp_path / "run"])
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(unix_socket.server_socket_path(LOCAL_ADDRESS)))
+        # `tmp_path` contains the user's name, so the whole path can exceed the kernel's limit for sockets.
+        with short_socket_path(unix_socket.server_socket_path(LOCAL_ADDRESS)) as name:
+            listener.bind(name)
         listener.listen()
         yield listener
 
