@@ -9,8 +9,8 @@ leader then sends the log to the peer and makes the peer a voter. The peer becom
 one, or if there are enough voters. A peer that does not become a member in time asks again, so the join still completes
 if the leader fails halfway.
 
-Removals and promotions are answered once they are complete. A removal interrupts a join in progress, because the join
-may be waiting for a peer that never connects.
+Removals and promotions are answered once they are complete, and the peer that was asked has applied them. A removal
+interrupts a join in progress, because the join may be waiting for a peer that never connects.
 """
 
 from __future__ import annotations
@@ -124,10 +124,12 @@ class MembershipManager:
             CALLER.get(),
         )
         await self._send_request(request)
+        await self._catch_up()
 
     async def promote(self, name: str) -> None:
         """Ask the leader to make an observer a voter. Raises `NotFound`, `Refused` or `NoQuorum`."""
         await self._send_request(MembershipRequest(self._peer.request_ids.next(), "promote", name, caller=CALLER.get()))
+        await self._catch_up()
 
     async def remove(self, name: str) -> None:
         """Ask the leader to remove the peer with this name. Raises `NotFound`, `Refused` or `NoQuorum`.
@@ -144,6 +146,8 @@ class MembershipManager:
             if node is None:
                 raise
             # The node existed when the request was made, so a leader removed it but failed before it could respond.
+        if name != self._peer.name:  # A removed peer no longer receives the log.
+            await self._catch_up()
 
     async def _send_request(self, request: MembershipRequest) -> None:
         """Send a request to the current leader repeatedly until it is answered, and raise any error in the response.
@@ -172,6 +176,16 @@ class MembershipManager:
         response = future.result()
         if response.code:
             raise error_from_code(response.code, response.error, hint=response.hint or None)
+
+    async def _catch_up(self) -> None:
+        """Wait until this peer has applied a change that the leader has committed, so that the caller can read it."""
+        if self._peer.log.status().leader_ready:
+            return
+        try:
+            await self._peer.log.read_barrier(timeout=limits.WRITE_TIMEOUT)
+        except NoQuorum as error:
+            # The change is committed, so it must not be reported as refused. Reads without a quorum are marked stale.
+            LOGGER.warning("the membership has changed, but this peer may not show that yet: %s", error)
 
     def _on_response(self, sender: str, response: MembershipResponse) -> None:
         future = self._responses.get(response.request_id)

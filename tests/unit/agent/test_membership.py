@@ -72,6 +72,25 @@ def test_a_removed_node_leaves_the_registry_and_the_voters() -> None:
     run_scenario(scenario)
 
 
+def test_a_slow_follower_answers_only_once_it_has_applied_the_change() -> None:
+    async def scenario(members: MembershipCluster) -> None:
+        follower = members.cluster.logs["b"]
+
+        def lag_for_a_second() -> None:
+            follower.stop_applying()
+            asyncio.get_running_loop().call_later(1, follower.go_on_applying)
+            asyncio.get_running_loop().call_later(1, follower.schedule)
+
+        lag_for_a_second()
+        await members.managers["b"].remove("c")
+        assert members.nodes("b") == ["a", "b"]
+        lag_for_a_second()
+        await members.managers["b"].join(join_body("d"), None)
+        assert members.nodes("b") == ["a", "b", "d"]
+
+    run_scenario(scenario)
+
+
 def test_the_leader_can_be_removed_through_itself() -> None:
     async def scenario(members: MembershipCluster) -> None:
         await members.managers["a"].remove("a")
