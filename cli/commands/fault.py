@@ -78,9 +78,9 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     """List the active faults, as each node reads them back from its kernel, processes and proxies.
 
     The faults are compared with the node's undo journal. A fault is marked "missing" if it is in the journal but not
-    active, "leftOver" if it is active but not in the journal, and "dormant" if it pulses and is off right now. A fault
-    that cannot be read back, such as a plug-in's, is listed from the journal alone. The exit code is 6 if a fault is
-    left over, otherwise 4 if a node did not respond.
+    active, "leftOver" if it is active but not in the journal, "changing" while it is being injected or reverted, and
+    "dormant" if it pulses and is off right now. A fault that cannot be read back, such as a plug-in's, is listed from
+    the journal alone. The exit code is 6 if a fault is left over, otherwise 4 if a node did not respond.
 
     \b
     Example:

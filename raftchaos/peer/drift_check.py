@@ -107,9 +107,9 @@ def _matches_journal(fault: ObservedFault) -> bool:
     """Return whether a fault agrees with the journal.
 
     `mark` is empty if the machine and the journal agree that the fault is active. It is `DORMANT` if the fault is
-    intermittent and currently switched off on purpose.
+    intermittent and currently switched off on purpose, and `CHANGING` while it is being switched.
     """
-    return fault.mark in ("", ObservedFault.DORMANT)
+    return fault.mark in ("", ObservedFault.DORMANT, ObservedFault.CHANGING)
 
 
 def _is_orphan(fault: ObservedFault, has_lease: bool) -> bool:

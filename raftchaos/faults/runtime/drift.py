@@ -3,7 +3,8 @@
 The *undo journal* has an *open record* for each run (one step of a task on this node) whose faults should be active.
 The faults that really are active are read back from the kernel, the processes and the proxies. Each record then
 *claims* the observed faults that belong to it. An observed fault that no record claims is *left over*. A fault that is
-recorded but not observed is *missing*.
+recorded but not observed is *missing*. Reading back takes time, so neither applies to a fault that was being injected
+or reverted meanwhile; such a fault is *changing*.
 
 An *injection* is one fault of a run on one target. Its *key*, `<run>#<index>`, identifies the fault within the run.
 """
@@ -13,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from raftchaos import limits
@@ -49,6 +51,8 @@ async def take_inventory(
         types: The fault types to read back, or None for all.
     """
     fault_types = sorted(faults if types is None else types & faults.keys())
+    earlier_injections = [injection for injections in injections_by_run.values() for injection in injections]
+    changes_ended_before = {_identity(injection): injection.changes_ended for injection in earlier_injections}
     observations = await asyncio.gather(*(_observe(faults[fault_type]) for fault_type in fault_types))
     observed_by_type = dict(zip(fault_types, observations, strict=True))
     unclaimed = {
@@ -60,15 +64,22 @@ async def take_inventory(
     )
     current_effects = await asyncio.gather(*map(_current_effect, injections_to_count))
     effect_by_id = dict(zip(map(id, injections_to_count), current_effects, strict=True))
+    changing = {
+        _identity(injection)
+        for injection in chain(earlier_injections, *injections_by_run.values())
+        if injection.changes_begun > changes_ended_before.get(_identity(injection), 0)
+    }
     # The fourth argument of each `ObservedFault` below says whether the undo journal lists the fault.
     inventory: list[ObservedFault] = []
     for record in records:
         injections = injections_by_run.get(record.run, ())
         for injection in injections:
-            identity = (injection.fault.type, injection.key, injection.target)
+            identity = _identity(injection)
             status = _drift_status(
                 injection, identity in unclaimed, is_readable=observed_by_type.get(injection.fault.type) is not None
             )
+            if identity in changing and status in (ObservedFault.MISSING, ObservedFault.LEFT_OVER):
+                status = ObservedFault.CHANGING
             unclaimed.discard(identity)
             inventory.append(
                 ObservedFault(
@@ -84,7 +95,7 @@ async def take_inventory(
             inventory += _claim_for_foreign_record(record, unclaimed)
     inventory += [
         ObservedFault(run_of_key(key), fault_type, target, False, ObservedFault.LEFT_OVER)
-        for fault_type, key, target in unclaimed
+        for fault_type, key, target in unclaimed - changing
     ]
     return tuple(sorted(inventory, key=lambda entry: (entry.run, entry.fault, entry.target)))
 
@@ -92,6 +103,10 @@ async def take_inventory(
 def run_of_key(key: str) -> str:
     """Return the run to which a key belongs, or the key itself if it does not have the form `<run>#<index>`."""
     return key.partition("#")[0]
+
+
+def _identity(injection: Injection) -> tuple[str, str, str]:
+    return injection.fault.type, injection.key, injection.target
 
 
 def _claim_for_foreign_record(record: UndoRecord, unclaimed: set[tuple[str, str, str]]) -> list[ObservedFault]:

@@ -14,6 +14,7 @@ injection. It is unrelated to the steps of an experiment.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -61,12 +62,24 @@ class Injection:
     """The effect counters up to the most recent revert."""
     permission_check: PermissionCheck | None = None
     """Checks that the fault may affect a target. None if no permission is required."""
+    changes_begun: int = 0
+    """The number of attempts to inject or revert the fault that have begun."""
+    changes_ended: int = 0
+    """The number of those attempts that have succeeded, failed or been canceled."""
+
+    @contextlib.contextmanager
+    def _changing(self) -> Iterator[None]:
+        self.changes_begun += 1
+        try:
+            yield
+        finally:
+            self.changes_ended += 1
 
     async def inject(self, lease_end: float) -> None:
         """Inject the fault. If this raises `RaftchaosError`, the fault may nevertheless be active."""
         self.maybe_active = True
         CURRENT_PERMISSION_CHECK.set(self.permission_check)
-        with wrap_unexpected_errors(InjectionFailed, self.fault.type):
+        with self._changing(), wrap_unexpected_errors(InjectionFailed, self.fault.type):
             await self.fault.inject(self.key, self.target, self.parameters, self.seed, lease_end)
         self.confirmed_active = True
 
@@ -74,7 +87,7 @@ class Injection:
         """Revert the fault if it may be active. Raises `RaftchaosError` if it remains active."""
         self.confirmed_active = False
         if self.maybe_active:
-            with wrap_unexpected_errors(RevertFailed, self.fault.type):
+            with self._changing(), wrap_unexpected_errors(RevertFailed, self.fault.type):
                 counters.add(self.past_effect, await self.fault.revert(self.key, self.target))
             self.maybe_active = False
 

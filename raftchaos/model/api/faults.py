@@ -41,6 +41,8 @@ class ObservedFault(ApiObject, frozen=True):
 
     DORMANT: ClassVar[str] = "dormant"
     """The fault pulses or repeats, and is currently off."""
+    CHANGING: ClassVar[str] = "changing"
+    """The fault was being injected or reverted while the peer looked for it."""
     MISSING: ClassVar[str] = "missing"
     """The undo journal lists the fault as active, but it was not found."""
     LEFT_OVER: ClassVar[str] = "leftOver"
@@ -55,7 +57,7 @@ class ObservedFault(ApiObject, frozen=True):
     journal: bool
     """Whether the undo journal lists the fault."""
     mark: str
-    """The state of the fault: `dormant`, `missing`, `leftOver` or `unreadable`.
+    """The state of the fault: `dormant`, `changing`, `missing`, `leftOver` or `unreadable`.
 
     It is empty if the machine and the journal agree that the fault is active.
     """

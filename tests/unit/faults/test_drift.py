@@ -88,3 +88,49 @@ async def test_the_effect_includes_past_and_current_counts() -> None:
     injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True, past_effect={"touched": 2})
     (entry,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
     assert entry.effect == {"touched": 7}
+
+
+class SlowFault(ObservableFault):
+    """A fake fault whose injection and read-back each wait for an event."""
+
+    def __init__(self, observed: list[tuple[str, str]]) -> None:
+        super().__init__("slow", observed)
+        self.may_inject = asyncio.Event()
+        self.is_observing = asyncio.Event()
+        self.may_observe = asyncio.Event()
+
+    async def inject(self, *_: object) -> None:
+        await self.may_inject.wait()
+
+    async def revert(self, *_: object) -> dict[str, int]:
+        return {}
+
+    async def observe(self) -> list[tuple[str, str]] | None:
+        self.is_observing.set()
+        await self.may_observe.wait()
+        return await super().observe()
+
+
+async def test_a_fault_is_missing_only_once_its_injection_has_ended() -> None:
+    fault: Any = SlowFault([])
+    fault.may_observe.set()
+    injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1)
+    injecting = asyncio.create_task(injection.inject(lease_end=1.0))
+    (during,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
+    fault.may_inject.set()
+    await injecting
+    (afterwards,) = await take_inventory({"slow": fault}, {RUN: [injection]}, [record()])
+    assert (during.mark, afterwards.mark) == (ObservedFault.CHANGING, ObservedFault.MISSING)
+
+
+@pytest.mark.parametrize(("records", "marks"), [([record()], [ObservedFault.CHANGING]), ([], [])])
+async def test_a_fault_that_is_reverted_during_the_read_back_is_not_left_over(
+    records: list[UndoRecord], marks: list[str]
+) -> None:
+    fault: Any = SlowFault([(f"{RUN}#0", "p:a")])
+    injection = Injection(0, fault, "p:a", Parameters(), f"{RUN}#0", 1, maybe_active=True)
+    inventory = asyncio.create_task(take_inventory({"slow": fault}, {RUN: [injection]}, records))
+    await fault.is_observing.wait()
+    await injection.revert()
+    fault.may_observe.set()
+    assert [entry.mark for entry in await inventory] == marks
