@@ -27,7 +27,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 @click.command("status")
 @click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
-@click.option("--wait", is_flag=True, help="Wait for a peer that is starting, at most a minute.")
+@click.option("--wait", is_flag=True, help="Wait until the peer is ready for experiments; fail after a minute.")
 @client_options
 def command(strong: bool, wait: bool, peers: str, output: str) -> None:
     """Show the leader, the quorum, the nodes and halts, as the first reachable peer sees them.
@@ -45,12 +45,19 @@ def command(strong: bool, wait: bool, peers: str, output: str) -> None:
     while True:
         try:
             status, nodes = call_peer(peers, request, warn_if_stale=False)
-            break
+            if status.ready or time.monotonic() >= deadline:
+                break
         except Unreachable:
             if time.monotonic() > deadline:
                 raise
         time.sleep(_POLL_INTERVAL_SECONDS)
     show(output, {**to_builtins(status), "nodeList": nodes}, *status_parts(status), nodes_table(nodes))
+    if wait and not status.ready:
+        reasons = "; ".join(status.reasons)
+        raise Unreachable(
+            f"{status.name} is not ready after {_STARTUP_TIMEOUT_SECONDS:g} s: {reasons}",
+            hint="check that a majority of the voters is running, and read the peer's log",
+        )
 
 
 def status_parts(status: ClusterStatus) -> list[Any]:

@@ -13,6 +13,7 @@ from raftchaos import limits
 from raftchaos.cli.main import cli, main
 from raftchaos.cli.views.output import text_with_peer
 from raftchaos.core.fsm import commands
+from raftchaos.core.ports.api_backend import PeerHealth
 from raftchaos.model.api.faults import ObservedFault
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
 from tests.support.fakes.fake_peer import TERM, ServedPeers, TaskDriver
@@ -158,6 +159,26 @@ async def test_status(served: ServedPeers, ask: AsyncCliRunner) -> None:
     data = json.loads((await ask("status", "-o", "json")).out)
     assert data["leader"] == "node-1"
     assert [node["name"] for node in data["nodeList"]] == ["node-1", "node-2", "node-3"]
+
+
+async def test_status_waits_until_the_peer_is_ready(
+    served: ServedPeers, ask: AsyncCliRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    readiness = iter([False, False, False])
+    monkeypatch.setattr(served.peers[0], "health", lambda: PeerHealth(live=True, ready=next(readiness, True)))
+    result = await ask("status", "--wait", "-o", "json")
+    assert (result.code, json.loads(result.out)["ready"]) == (0, True)
+
+
+async def test_status_fails_if_the_peer_does_not_become_ready(
+    served: ServedPeers, ask: AsyncCliRunner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raftchaos.cli.commands.status._STARTUP_TIMEOUT_SECONDS", 0.1)
+    for peer in served.peers:
+        peer.quorum = False
+    result = await ask("status", "--wait")
+    assert result.code == 3
+    assert "it knows no leader" in result.err
 
 
 async def test_without_a_quorum_reads_and_halts_succeed_and_writes_fail(
