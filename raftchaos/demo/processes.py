@@ -71,11 +71,11 @@ class DemoProcesses:
         await child.start()
         await child.wait_until_responding(self.payments_address, "/healthz")
 
-    async def start_shop(self, client: Client, rate: float = 60.0) -> None:
+    async def start_shop(self, client: Client, rate: float = 15.0) -> None:
         """Start a proxy for the running payments service on each peer, the front service, and the customers.
 
         Args:
-            rate: The customers' checkouts per second.
+            rate: The customers' checkouts per second. At a much higher rate, their calls would hide those of a probe.
         """
         self.checkout_url = f"http://127.0.0.1:{free_port()}/checkout"
         for name, peer in self.peers.items():

@@ -159,7 +159,8 @@ def _usage_notes(report: TaskReport, dependency: ReportedDependency) -> Iterator
 def _describe_usage(calls: DependencyCalls, unit: CallUnit) -> str:
     if calls.use is DependencyUse.UNUSED:
         return f"no {unit}"
-    if calls.use is DependencyUse.UNKNOWN and calls.background_calls_per_second:
+    is_uncounted_use = calls.use is DependencyUse.USED and calls.calls_per_request is None
+    if is_uncounted_use or (calls.use is DependencyUse.UNKNOWN and calls.background_calls_per_second):
         # Otherwise the sentence would name only the background, as if the request made no calls.
         return f"an unknown number of {unit}"
     if not calls.calls_per_request:

@@ -68,6 +68,8 @@ _MAX_STORED_SLOTS: Final = 300_000
 """This limits the leader's memory and time if many nodes report calls. Further calls count as unobserved."""
 _MIN_BASELINE_REQUESTS: Final = 3
 """With fewer requests before the first fault, the calls are measured after the last fault instead."""
+_MIN_REPORTED_SHARE: Final = 0.8
+"""A node has lost data if it reported less than this share of another node's time. Small differences are normal."""
 _MIN_VISIBLE_DELAY_MS: Final = 100
 """The shortest injected delay that stands out from the usual variation of response times."""
 _MIN_TIMEOUT_MS: Final = 25
@@ -311,8 +313,7 @@ class ReachEvaluator:
         for position, proxy in enumerate(proxies):
             attributions: Mapping[int, Attribution] = {}
             if position < max_proxies:
-                series = self._series_of(proxy, task, nodes)
-                attributions = attribute_calls(series, sources, fault_free, self._margin_ms(proxy))
+                attributions = self._attribute(proxy, _hosts_of(proxy, task, nodes), sources, fault_free)
             elif proxy not in faulted_proxies:
                 continue
             for index, source in self._sources.items():
@@ -321,6 +322,29 @@ class ReachEvaluator:
                 keeps_earlier = earlier.use is DependencyUse.USED or current.use is DependencyUse.UNKNOWN
                 measured[index, proxy] = earlier if keeps_earlier else current
         return measured
+
+    def _attribute(
+        self, proxy: str, hosts: Sequence[str], sources: Mapping[int, Source], fault_free: Interval
+    ) -> dict[int, Attribution]:
+        """Return how each source uses a proxy on these nodes.
+
+        If a node was lost with its data, the calls on the other nodes can still prove a use. They can neither rule one
+        out, nor give the number of calls.
+        """
+        margin_ms = self._margin_ms(proxy)
+        attributions = attribute_calls(self._series_of(proxy, hosts), sources, fault_free, margin_ms)
+        reported_ms = {
+            host: sum(end_ms - start_ms for start_ms, end_ms in self._observed_time(proxy, [host])) for host in hosts
+        }
+        min_reported_ms = _MIN_REPORTED_SHARE * max(reported_ms.values(), default=0)
+        complete_hosts = [host for host in hosts if reported_ms[host] >= min_reported_ms]
+        undecided = [index for index, attribution in attributions.items() if attribution.use is DependencyUse.UNKNOWN]
+        if undecided and len(complete_hosts) < len(hosts):
+            partial = attribute_calls(self._series_of(proxy, complete_hosts), sources, fault_free, margin_ms)
+            for index in undecided:
+                if partial[index].use is DependencyUse.USED:
+                    attributions[index] = Attribution(DependencyUse.USED)
+        return attributions
 
     def _measure_jointly(
         self, proxy: str, calls: _CallsBySourceAndProxy, task: Task, nodes: Mapping[str, Node], fault_free: Interval
@@ -333,7 +357,8 @@ class ReachEvaluator:
         if len(undecided) <= 1 or DependencyUse.USED in uses.values():
             return {}
         sources = [self._source(index) for index in undecided]
-        attribution = joint_use(self._series_of(proxy, task, nodes), sources, fault_free, self._margin_ms(proxy))
+        series = self._series_of(proxy, _hosts_of(proxy, task, nodes))
+        attribution = joint_use(series, sources, fault_free, self._margin_ms(proxy))
         if attribution.use is DependencyUse.UNKNOWN:
             return {}
         return {(index, proxy): _to_stored(self._sources[index], proxy, attribution) for index in undecided}
@@ -341,9 +366,8 @@ class ReachEvaluator:
     def _source(self, index: int) -> Source:
         return Source(self._periods[index], self._sources[index].interval_ms)
 
-    def _series_of(self, proxy: str, task: Task, nodes: Mapping[str, Node]) -> CallSeries:
-        """Return the calls through a proxy."""
-        hosts = _hosts_of(proxy, task, nodes)
+    def _series_of(self, proxy: str, hosts: Sequence[str]) -> CallSeries:
+        """Return the calls through a proxy on these nodes."""
         slots = [(at_ms, slot.calls, slot.overlapping) for at_ms, slot in self._slots(proxy, hosts) if slot.calls]
         return CallSeries(slots, self._observed_time(proxy, hosts))
 

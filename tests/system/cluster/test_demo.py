@@ -53,6 +53,7 @@ def test_the_demonstration(tmp_path: Path) -> None:
 
     assert {finding["check"] for finding in summary["scan"]["findings"]} == {"timeout", "duplicate_write"}
     assert (summary["task"]["status"], summary["task"]["verdict"]) == ("completed", "passed")
+    assert [calls["use"] for calls in summary["task"]["service"]["dependencyCalls"]] == ["used"]
     assert summary["firstTask"]["verdict"] == "failed"
     failover = summary["failover"]
     assert failover["killed"] != failover["leader"]

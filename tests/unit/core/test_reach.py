@@ -262,3 +262,16 @@ def test_an_unknown_use_prevents_a_pass_however_busy_the_background_is(poll_inte
     experiment.evaluator.on_timings("n1", CallTimings(None, {0: [*too_few_requests, after_fault]}), travel_ms=1)
     experiment.report_calls(range(POLLS_MS.start, END_MS, poll_interval_ms))
     assert isinstance(experiment.evaluate().reach, DependencyUseNotShown)
+
+
+@pytest.mark.parametrize(
+    ("calls_ms", "expected"), [(calls_of_requests(), DependencyUse.USED), (POLLS_MS, DependencyUse.UNKNOWN)]
+)
+def test_without_the_data_of_one_node_a_use_can_be_shown_but_not_ruled_out(
+    calls_ms: Iterable[int], expected: DependencyUse
+) -> None:
+    experiment = Experiment(targetNodes={"names": ["n1", "n2"]})
+    experiment.report_requests()
+    experiment.report_calls(calls_ms)
+    (calls,), _ = experiment.evaluate()
+    assert (calls.use, calls.calls_per_request) == (expected, None)
