@@ -65,6 +65,9 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
     halts = sorted([*state.halts.values(), *local_halts], key=lambda halt: (halt.wall_ms, halt.id))
     node = state.nodes.get(services.name)
     nodes_with_faults = sorted(nodes_of(runs_in_blast_radius(state)))
+    unsafe_reasons = list(_unsafe_reasons(state, replica, nodes_with_faults, halted=bool(halts), score=score))
+    if health.is_expected_by_other_cluster:
+        unsafe_reasons.append("another cluster takes this peer for one of its members")
     return ClusterStatus(
         name=services.name,
         version=VERSION,
@@ -81,7 +84,7 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         confirmed_ms=int(services.last_confirmed_at * 1000),
         halted=bool(halts),
         halts=tuple(HaltView(halt.id, halt.reason, halt.origin, halt.wall_ms) for halt in halts),
-        unsafe=tuple(_unsafe_reasons(state, replica, nodes_with_faults, halted=bool(halts), score=score)),
+        unsafe=tuple(unsafe_reasons),
         faulty=tuple(nodes_with_faults),
         nodes=node_counts(state),
         tasks_unfinished=len(state.tasks),

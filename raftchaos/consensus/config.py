@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -62,6 +62,9 @@ class PeerTls(Protocol):
 
     The contexts are fetched again for each connection, so that certificates can be rotated.
     """
+
+    on_raft_server_name: Callable[[str], None]
+    """Called with the server name that an incoming connection asks for, before any certificate is verified."""
 
     @property
     def server(self) -> ssl.SSLContext:

@@ -137,6 +137,8 @@ class PeerTlsContexts:
 
         The owner of this object assigns the real predicate.
         """
+        self.on_raft_server_name: Callable[[str], None] = lambda server_name: None
+        """Called with the server name that a connection to the Raft port asks for. It is not authenticated."""
         self._files = (chain, key)
         self._wall_clock = wall
         self.replace(authorities)
@@ -186,6 +188,8 @@ class PeerTlsContexts:
 
         def use_current_context(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: ssl.SSLContext) -> None:
             connection.context = self._current_server_contexts[required]
+            if name and listener_context is self.server:
+                self.on_raft_server_name(name)
 
         listener_context.sni_callback = use_current_context
         return listener_context

@@ -186,10 +186,12 @@ class ReadinessMonitor:
         elif not status.ready:
             reasons.insert(0, "the peer has not caught up with the log yet")
         elif not self._registration.registered:
-            reasons.insert(
-                0, "the peer is not registered yet: faults left over from its previous start must be reverted first"
-            )
-        return PeerHealth(is_live, is_live and status.ready and self._registration.registered, tuple(reasons))
+            reasons.insert(0, "the peer is still starting: it registers once it has checked that no fault is left over")
+        is_ready = is_live and status.ready and self._registration.registered
+        is_expected_elsewhere = self._replica.network.other_cluster.is_connecting
+        if is_expected_elsewhere:
+            reasons.append(self._replica.network.other_cluster.warning)
+        return PeerHealth(is_live, is_ready, tuple(reasons), is_expected_elsewhere)
 
     async def run(self) -> None:
         """Measure the event loop's lag and check the disk, until cancelled."""

@@ -28,6 +28,7 @@ from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.connection import KEEPALIVE, Connection
 from raftchaos.consensus.transport.handshake import HandshakeRefused, Hello, PeerIdentity, Refusal, RejectionLog
 from raftchaos.consensus.transport.messages import validate
+from raftchaos.consensus.transport.other_cluster import OtherClusterDetector, tls_server_name
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
 
@@ -101,6 +102,7 @@ class TcpNetwork:
             config.cluster_id, config.name, config.directory_id, config.incarnation, config.advertise
         )
         self.rejections = RejectionLog()
+        self.other_cluster = OtherClusterDetector(self.identity)
         self.refused_by: dict[str, Refusal] = {}
         """The peers that refused this peer's latest connection attempt, each with its reason."""
         self.addresses: dict[str, str] = {}
@@ -136,6 +138,7 @@ class TcpNetwork:
         factory: Callable[[], asyncio.Protocol] = partial(Connection, self, None)
         try:
             if self._tls is not None:
+                self._tls.on_raft_server_name = self.other_cluster.on_server_name
                 self._tls_server = TlsListener(self._tls.server, factory, on_handshake_error=self._on_tls_failure)
                 await self._tls_server.start(host, port, backlog=limits.MAX_OPEN_HANDSHAKES)
             else:
@@ -242,13 +245,14 @@ class TcpNetwork:
 
     async def _connect(self, name: str) -> None:
         context = None if self._tls is None else self._tls.client
+        server_name = tls_server_name(name, self.identity.cluster_id) if context else None
         connection = Connection(self, name)
         connected_in_time = False
         try:
             host, port = parse_address(self.addresses[name])
             async with asyncio.timeout(HANDSHAKE_TIMEOUT if context else CONNECT_TIMEOUT):
                 await asyncio.get_running_loop().create_connection(
-                    lambda: connection, host, port, ssl=context, server_hostname=name if context else None
+                    lambda: connection, host, port, ssl=context, server_hostname=server_name
                 )
             connected_in_time = True
             async with asyncio.timeout(HANDSHAKE_TIMEOUT):
@@ -338,6 +342,7 @@ class TcpNetwork:
             if connection.peer is not None:
                 self._check_certificate(connection, connection.peer, directory_id=None)
             raise
+        self.other_cluster.on_hello(hello)
         handshake.check_compatible(hello, self.identity)
         self._check_certificate(connection, hello.identity.name, hello.identity.directory_id)
         if self._tls is not None and self._tls.is_revoked(hello.identity.directory_id):

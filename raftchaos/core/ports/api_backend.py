@@ -163,6 +163,8 @@ class PeerHealth:
     """Whether the peer has caught up with the log, knows a leader, and has registered itself since it started."""
     reasons: tuple[str, ...] = ()
     """The reasons why the peer is not live, not ready or not healthy, for users to read."""
+    is_expected_by_other_cluster: bool = False
+    """Whether the peers of another cluster keep trying to reach this peer as one of their members."""
 
 
 class AccessServices(Protocol):

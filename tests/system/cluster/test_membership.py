@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 
 import pytest
@@ -40,6 +41,14 @@ def test_joining_through_any_member(cluster: Cluster) -> None:
     cluster.wait_ready()
     for peer in cluster.running():
         assert len(peer.status()["quorum"]["voters"]) == 4
+
+
+def test_status_waits_until_a_new_peer_is_usable(cluster: Cluster) -> None:
+    cluster.start(1)
+    result = cluster.add("node-2", join=cluster["node-1"]).cli("status", "--wait", "-o", "json")
+    assert result.returncode == 0, result.stderr
+    statuses = {node["name"]: node["status"] for node in json.loads(result.stdout)["nodeList"]}
+    assert statuses["node-2"] != "failed"
 
 
 def test_restart_of_each_peer(cluster: Cluster, shop: Shop) -> None:
@@ -96,6 +105,33 @@ def test_a_peer_whose_data_directory_is_gone_is_a_new_member(cluster: Cluster) -
     victim.start(cluster["node-1"].api)
     cluster.wait_ready()
     assert len(cluster["node-1"].status()["quorum"]["voters"]) == 3
+
+
+@pytest.mark.parametrize("options", [(), ("--insecure",)], ids=["tls", "insecure"])
+def test_a_first_peer_whose_data_directory_is_gone_warns_of_its_old_cluster(
+    cluster: Cluster, options: tuple[str, ...]
+) -> None:
+    cluster.extra = options
+    cluster.start(3)
+    founder = cluster["node-1"]
+    assert "another cluster" not in founder.output()
+    founder.end()
+    founder.wait_childless()
+    shutil.rmtree(founder.data)
+    founder.start(extra=options)
+    wait_until(lambda: "another cluster" in " ".join(founder.status()["unsafe"]), 60, "the warning")
+    assert "raftchaos node remove node-1" in " ".join(founder.status()["reasons"])
+    assert "raftchaos node remove node-1" in founder.output()
+
+    # The remedy in the warning works.
+    founder.stop()
+    founder.wait_childless()
+    cluster.leader().delete("/api/v1/nodes/node-1", timeout=20)
+    shutil.rmtree(founder.data)
+    founder.start(cluster["node-2"].api, options)
+    cluster.wait_ready()
+    assert founder.status()["cluster"] == cluster["node-2"].status()["cluster"]
+    assert "another cluster" not in " ".join(founder.status()["reasons"])
 
 
 def test_drain_and_remove(cluster: Cluster, shop: Shop) -> None:
