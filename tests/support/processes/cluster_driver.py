@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -21,6 +22,8 @@ from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
+
+_REPLICATED_RESOURCES = re.compile(r"/api/v1/(status|nodes|tasks|schedules|freezes|tokens|authority)\b")
 
 
 def command_line_of(process: psutil.Process) -> list[str]:
@@ -95,6 +98,26 @@ def run_raftchaos(*words: str, given: str = "") -> subprocess.CompletedProcess[s
     return subprocess.run(command, input=given, capture_output=True, text=True, timeout=120, check=False)
 
 
+class ReadSession:
+    """Lets a test read its own writes at any peer, and never an older state than it has already seen.
+
+    A follower answers from its own copy of the state, which can lag. Like the real client, the session therefore asks
+    it to wait for the highest Raft index in any earlier response.
+    """
+
+    def __init__(self) -> None:
+        self._highest_index = 0
+
+    def call(self, port: int, method: str, path: str, body: Any = None, timeout: float = 5.0) -> Any:
+        """Send a request as `call_api` does."""
+        if method == "GET" and _REPLICATED_RESOURCES.match(path):
+            path += f"{'&' if '?' in path else '?'}atLeast={self._highest_index}"
+        response = call_api(port, method, path, body, timeout)
+        if isinstance(response, dict):
+            self._highest_index = max(self._highest_index, response.get("index", 0))
+        return response
+
+
 class PeerProcess:
     """A `raftchaos peer` process with its own ports, data directory and log file."""
 
@@ -107,6 +130,7 @@ class PeerProcess:
         self.config = root / f"{name}.yaml"
         self.log = root / f"{name}.log"
         self.process: subprocess.Popen[bytes] | None = None
+        self.session = ReadSession()
         self.config.write_text(json.dumps({"proxies": proxies or []}))
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
@@ -150,13 +174,13 @@ class PeerProcess:
         return self.process.pid
 
     def get(self, path: str, timeout: float = 5.0) -> Any:
-        return call_api(self.api, "GET", path, timeout=timeout)
+        return self.session.call(self.api, "GET", path, timeout=timeout)
 
     def post(self, path: str, body: Any = None, timeout: float = 5.0) -> Any:
-        return call_api(self.api, "POST", path, body if body is not None else {}, timeout)
+        return self.session.call(self.api, "POST", path, body if body is not None else {}, timeout)
 
     def delete(self, path: str, timeout: float = 5.0) -> Any:
-        return call_api(self.api, "DELETE", path, timeout=timeout)
+        return self.session.call(self.api, "DELETE", path, timeout=timeout)
 
     def cli(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a `raftchaos` command against this peer."""
@@ -244,6 +268,7 @@ class Cluster:
         self.root = root
         self.extra = extra
         self.peers: dict[str, PeerProcess] = {}
+        self._session = ReadSession()
         self.config: dict[str, Any] = {}
         """Additional settings for the configuration file of every peer that is added."""
 
@@ -251,6 +276,7 @@ class Cluster:
         self, name: str, join: PeerProcess | None = None, proxies: list[dict[str, str]] | None = None
     ) -> PeerProcess:
         peer = PeerProcess(name, self.root, proxies)
+        peer.session = self._session
         peer.config.write_text(json.dumps({"proxies": proxies or [], **self.config}))
         self.peers[name] = peer
         return peer.start(None if join is None else join.api, self.extra)
@@ -359,9 +385,11 @@ class Shop:
         return [{"name": "web", "listen": f"127.0.0.1:{port}", "upstream": f"127.0.0.1:{self.upstream.port}"}]
 
     def start(self, count: int) -> Shop:
+        """Start `count` peers, and wait until traffic passes through the proxy of each."""
         self.cluster.start(count, self.proxies)
         for name, port in self.ports.items():
             self.samplers[name] = Sampler(port, f"/{name}")
+        self.wait_clean(30)
         return self
 
     def gaps(self, name: str) -> list[tuple[float, float]]:

@@ -27,7 +27,7 @@ def test_a_service_that_becomes_unhealthy_aborts_the_experiment(
 ) -> None:
     shop.start(2)
     task = cluster.submit(slow_for(300, limit=80))
-    wait_until(lambda: len(cluster["node-1"].get("/api/v1/faults/active")["faults"]) == 1, 30, "the fault is on")
+    wait_until(lambda: len(cluster["node-1"].injected_faults()) == 1, 30, "the fault is on")
     upstream.status = 500
     view = cluster.wait_task(task, 60)
     upstream.status = 200

@@ -51,7 +51,7 @@ def test_an_observer_runs_experiments_and_follows_the_next_leader(cluster: Clust
     assert status["quorum"]["voters"] == ["node-1", "node-2", "node-3"]
     # The observer accepts a task and runs it. Meanwhile the leader dies.
     task = cluster.submit(orchestration("parallel", [outage("one", 4)], {"names": ["node-4"]}), observer)
-    wait_until(lambda: observer.status()["activeFaults"], 15, "its fault is on")
+    wait_until(observer.injected_faults, 15, "its fault is on")
     leader = cluster.leader()
     leader.kill()
     new_leader = cluster.leader(among=[peer for peer in cluster.running() if peer is not leader])

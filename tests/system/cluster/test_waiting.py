@@ -38,7 +38,7 @@ def test_faults_are_off_when_the_command_returns(cluster: Cluster, shop: Shop, t
     for signal_number, code in ((signal.SIGINT, 130), (signal.SIGTERM, 143), (None, 4)):
         process = start_outage(tmp_path, cluster[peer].api, *(["--timeout", "5"] if signal_number is None else []))
         try:
-            wait_until(lambda: active_faults(cluster[peer]), 30, "the fault is on")
+            wait_until(cluster[peer].injected_faults, 30, "the fault is on")
             if signal_number is not None:
                 process.send_signal(signal_number)
             _, stderr = process.communicate(timeout=60)
@@ -114,7 +114,7 @@ def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop
     (peer,) = shop.start(1).ports
     process = start_outage(tmp_path, cluster[peer].api)
     try:
-        wait_until(lambda: active_faults(cluster[peer]), 30, "the fault is on")
+        wait_until(cluster[peer].injected_faults, 30, "the fault is on")
         cluster[peer].signal(signal.SIGSTOP)  # This keeps the cancelled task from ending.
         process.send_signal(signal.SIGTERM)
         assert process.stderr is not None
@@ -138,7 +138,7 @@ def test_a_second_ctrl_c_exits_promptly_and_says_that_the_task_continues(
     (peer,) = shop.start(1).ports
     process = start_outage(tmp_path, cluster[peer].api)
     try:
-        wait_until(lambda: active_faults(cluster[peer]), 30, "the fault is on")
+        wait_until(cluster[peer].injected_faults, 30, "the fault is on")
         cluster[peer].signal(signal.SIGSTOP)  # This keeps the cancelled task from ending.
         process.send_signal(signal.SIGINT)
         assert process.stderr is not None
@@ -158,7 +158,7 @@ def test_a_hangup_or_a_closed_pipe_leaves_no_fault_behind(cluster: Cluster, shop
     (peer,) = shop.start(1).ports
     with start_outage(tmp_path, cluster[peer].api) as process:
         try:
-            wait_until(lambda: active_faults(cluster[peer]), 30, "the fault is on")
+            wait_until(cluster[peer].injected_faults, 30, "the fault is on")
             process.send_signal(signal.SIGHUP)
             _, stderr = process.communicate(timeout=60)
             assert (process.returncode, active_faults(cluster[peer])) == (129, []), stderr

@@ -125,7 +125,7 @@ def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> No
     killed = cluster.leader()
     other = next(peer for peer in cluster.running() if peer is not killed)
     record.tasks["survives"] = cluster.submit(document, other)
-    wait_until(lambda: other.get("/api/v1/faults/active")["faults"], 20, "the fault is on")
+    wait_until(other.injected_faults, 20, "the fault is on")
     killed.kill()
     record.killed = killed.name
     leader = cluster.leader(among=cluster.running())

@@ -64,12 +64,12 @@ def test_an_experiment_runs_once_though_its_operator_is_killed(operator: Operato
 def test_it_is_paused_and_resumed_and_deleted_only_when_its_faults_are_off(operator: OperatorDriver) -> None:
     operator.apply("deleted", seconds=600)
     task = operator.wait("deleted", "Running")["taskId"]
-    wait_until(lambda: operator.peer.get("/api/v1/faults/active")["faults"], 10, "the fault is on")
+    wait_until(operator.peer.injected_faults, 10, "the fault is on")
     operator.api.merge(f"{RESOURCES}/deleted", {"metadata": {"annotations": {PAUSED_ANNOTATION: "true"}}})
     operator.wait("deleted", "Paused")
     wait_until(lambda: not operator.peer.get("/api/v1/faults/active")["faults"], 10, "the fault is off")
     operator.api.merge(f"{RESOURCES}/deleted", {"metadata": {"annotations": {PAUSED_ANNOTATION: "false"}}})
-    wait_until(lambda: operator.peer.get("/api/v1/faults/active")["faults"], 30, "the fault is on again")
+    wait_until(operator.peer.injected_faults, 30, "the fault is on again")
     operator.api.merge(f"{RESOURCES}/deleted", {"metadata": {"finalizers": None, "annotations": None}})
     wait_until(lambda: operator.read("deleted")["metadata"].get("finalizers"), 10, "the finalizer is there again")
     operator.delete("deleted")

@@ -144,7 +144,7 @@ def test_each_defect_of_a_worker_or_a_producer_is_named(peer_cluster: Cluster, r
         ]
         step = {"name": "reset", "faults": faults, "durationSeconds": 3}
         task = peer_cluster.submit(orchestration("parallel", [step], load=loads, recoverWithinSeconds=8))
-        wait_until(lambda: peer_cluster.leader().get("/api/v1/faults/active")["faults"], 60, "the fault is active")
+        wait_until(lambda: peer_cluster.leader().injected_faults(), 60, "the fault is active")
         (plugins / "faulty").touch()
         view = peer_cluster.wait_task(task, 120)
 

@@ -173,7 +173,7 @@ def test_a_failover_loses_what_was_confirmed(cluster: Cluster, tmp_path: Path, d
         load[0]["ledger"] = {"settleSeconds": 0, "read": f"redis://127.0.0.1:{new}"}
         step = {"name": "replica", "scenario": "postgresql_error", "durationSeconds": 3}
         task = cluster.submit(orchestration("parallel", [step], load=load, recoverWithinSeconds=15))
-        wait_until(lambda: cluster.leader().get("/api/v1/faults/active")["faults"], 60, "the fault is active")
+        wait_until(lambda: cluster.leader().injected_faults(), 60, "the fault is active")
         replica.replicaof("NO", "ONE")
         view = cluster.wait_task(task, 90)
         (key,) = replica.keys()
