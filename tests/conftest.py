@@ -7,12 +7,14 @@ import gc
 import os
 import signal
 import sys
+import tempfile
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from tests.support.requirements import MissingProgram
 
 pytest_plugins = ["tests.support.leaks"]
@@ -33,6 +35,14 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 MAY_BE_MISSING = Path(__file__).parent.parent / ".ci" / "missing"
 GC_THRESHOLD = 20_000
 """The number of new objects that triggers a garbage collection. Python's default is 700."""
+
+
+@pytest.fixture(scope="session", autouse=True)
+def private_runtime_directory() -> Iterator[None]:
+    """Hide the peers of the developer and of other pytest workers. The path is short, because it is for sockets."""
+    with tempfile.TemporaryDirectory(prefix="rc-", dir="/tmp") as folder, pytest.MonkeyPatch.context() as patch:
+        patch.setenv(RUNTIME_DIR_VARIABLE, folder)
+        yield
 
 
 @pytest.hookimpl(wrapper=True)

@@ -26,6 +26,9 @@ from raftchaos.address import DEFAULT_API, format_address, parse_address
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.portability import IS_LINUX, private_socket_credentials, short_socket_path
 
+RUNTIME_DIR_VARIABLE: Final = "RAFTCHAOS_RUNTIME_DIR"
+"""The environment variable that replaces the usual socket directories. Peers and clients need the same value."""
+
 _LOOPBACK_ALIASES: Final = {"localhost": "127.0.0.1", "0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}
 _MAX_STEM_LENGTH: Final = 45  # The kernel limits the whole path of a socket to 107 bytes.
 _SERVICE_DIRECTORY: Final = Path("/run/raftchaos")
@@ -34,6 +37,13 @@ _NETWORK_NAMESPACE: Final = Path("/proc/self/ns/net" if IS_LINUX else "/")
 
 
 def _candidate_directories() -> list[Path]:
+    if chosen_directory := os.environ.get(RUNTIME_DIR_VARIABLE):
+        if not os.path.isabs(chosen_directory):  # A peer, its helpers and its clients differ in working directory.
+            raise HostEnvironmentError(
+                f"found {chosen_directory!r} in {RUNTIME_DIR_VARIABLE}, expected an absolute path",
+                hint="correct the variable, or unset it",
+            )
+        return [Path(chosen_directory)]
     user = os.geteuid()
     return [_SERVICE_DIRECTORY, Path(f"/run/user/{user}/raftchaos"), Path(f"/tmp/raftchaos-{user}")]
 

@@ -15,6 +15,8 @@ from typing import NamedTuple
 
 import psutil
 
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
+
 Command = Sequence[str | Path]
 
 START_TIMEOUT_SECONDS = 300.0
@@ -136,7 +138,11 @@ class ProcessGroup(contextlib.ExitStack):
     ) -> Iterator[subprocess.Popen[bytes]]:
         if interrupted.is_set():
             raise Interrupted
-        inherited = {name: value for name, value in os.environ.items() if not name.startswith("RAFTCHAOS_")}
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if name == RUNTIME_DIR_VARIABLE or not name.startswith("RAFTCHAOS_")
+        }
         with (self.folder / stdout_name).open("ab") as stdout, (self.folder / stderr_name).open("ab") as stderr:
             # In a session of its own, the process does not receive the terminal's Ctrl-C, and ends in its turn.
             process = subprocess.Popen(

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.subprocesses.local_peer import MARK_VARIABLE, find_marked, kill_marked, new_mark
 from raftchaos.subprocesses.ports import free_port
 from tests.support.host.network_namespaces import PORT, TwoHosts
@@ -63,7 +64,12 @@ def home() -> Iterator[Path]:
 def run_exec(home: Path, prefix: Sequence[str], arguments: Sequence[str], text: str = "") -> tuple[str, dict[str, str]]:
     """Run `raftchaos exec`, and return the program's output and the name of the proxy for each address."""
     mark = new_mark()
-    environment = {"PATH": os.environ["PATH"], "HOME": str(home), "XDG_RUNTIME_DIR": str(home), MARK_VARIABLE: mark}
+    environment = {
+        "PATH": os.environ["PATH"],
+        "HOME": str(home),
+        RUNTIME_DIR_VARIABLE: f"{home}/run",
+        MARK_VARIABLE: mark,
+    }
     command = [*prefix, *AS_UNPRIVILEGED_USER, sys.executable, "-m", "raftchaos.cli.main", "exec", *arguments]
     try:
         result = subprocess.run(

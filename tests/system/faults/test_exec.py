@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, wait_until
 from tests.support.requirements import require, require_programs
@@ -286,6 +287,7 @@ def test_https_is_captured_where_namespaces_are_forbidden(cluster: Cluster, tmp_
     command = ["unshare", "--user", "--map-root-user", "sh", "-c", f'{forbid} && exec "$@"', "sh"]
     command += exec_command(cluster["node-1"], ["sh", "-c", CURL])
     environment = {"PATH": os.environ["PATH"], "TMPDIR": str(tmp_path)}
+    environment[RUNTIME_DIR_VARIABLE] = os.environ[RUNTIME_DIR_VARIABLE]
     task = start_fault(cluster, "http_error", statusCode=503)
     process = subprocess.run(
         command, input="\n", stdout=subprocess.PIPE, text=True, env=environment, timeout=30, check=False

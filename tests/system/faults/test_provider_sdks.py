@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from tests.applications.installation import install_from_npm, install_from_pypi
 from tests.support.processes.cluster_driver import Cluster, orchestration, wait_until
 from tests.support.requirements import find_program
@@ -162,7 +163,7 @@ def program(request: pytest.FixtureRequest, providers: Providers) -> Iterator[Sd
             options += [f"--allow-host={HOSTS[name]}" for name in names]
             command = [sys.executable, "-m", "raftchaos.cli.main", "exec", *options, "--", *command, "{}"]
             environment = {**environment, "https_proxy": providers.forward_proxy}
-            environment |= {name: os.environ[name] for name in ("XDG_RUNTIME_DIR",) if name in os.environ}
+            environment[RUNTIME_DIR_VARIABLE] = os.environ[RUNTIME_DIR_VARIABLE]
             proxies = {name: HOSTS[name].replace("*", "any") for name in names}
         else:
             command.append(json.dumps(stack.enter_context(endpoint_proxies(providers))))

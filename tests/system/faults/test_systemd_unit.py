@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.subprocesses.ports import free_port
 from tests.support.host.network_namespaces import TwoHosts, missing_namespace_requirement
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
@@ -94,10 +95,11 @@ def unit_property(name: str) -> str:
 
 
 @pytest.fixture
-def service(tmp_path: Path) -> Iterator[Service]:
+def service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Service]:
     """The installed and started unit."""
     require(UNITS.is_dir(), "systemd as the first process")
     require(not Path("/var/lib/raftchaos").exists(), "a machine that has no peer of its own as a service")
+    monkeypatch.delenv(RUNTIME_DIR_VARIABLE)  # Root must find the service in its usual directory.
     unit = Service(tmp_path)
     try:
         unit.install()

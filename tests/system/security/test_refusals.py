@@ -18,7 +18,7 @@ import pytest
 from raftchaos.consensus import codec
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity
-from raftchaos.identity.unix_socket import find_socket
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, find_socket
 from raftchaos.records.files import read_record
 from raftchaos.records.formats import DATA_DIRECTORY
 from raftchaos.records.wire import LENGTH_PREFIX
@@ -255,11 +255,7 @@ class PeerWithUnsafeSocketFolder(PeerProcess):
         folder = self.root / "taken"
         folder.mkdir(exist_ok=True)
         folder.chmod(0o777)
-        program = (
-            "import pathlib; from raftchaos.identity import unix_socket; from raftchaos.cli.main import main; "
-            f"unix_socket._candidate_directories = lambda: [pathlib.Path({str(folder)!r})]; main()"
-        )
-        return [arguments[0], "-c", program, *arguments[3:]]
+        return ["env", f"{RUNTIME_DIR_VARIABLE}={folder}", *arguments]
 
 
 def test_another_user_who_takes_the_name_of_the_sockets_folder_keeps_no_peer_from_starting(cluster: Cluster) -> None:

@@ -280,9 +280,6 @@ class Machine:
         for victim in self.victims:
             victim.kill()
             victim.wait()
-        for leftover in Path("/run/raftchaos").glob(f"{self.address}-{API_PORT}.*"):
-            # The socket has a different name in the machine's namespace than in ours.
-            leftover.unlink(missing_ok=True)
         unmount(self._disk)
         unmount(self._memory)
         shutil.rmtree(self._home, ignore_errors=True)

@@ -22,6 +22,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from tests.support.processes.cluster_driver import Cluster, wait_until
 from tests.support.processes.http_traffic import Sampler, probe
 from tests.support.services.real_servers import nginx, postgres, reachable
@@ -68,6 +69,7 @@ def play(name: str, measure: bool = False) -> EntryResult:
             ("HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_CONFIG_HOME", "XDG_STATE_HOME"), folder
         )
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("RAFTCHAOS_", "XDG_"))}
+        environment[RUNTIME_DIR_VARIABLE] = f"{folder}/run"
         # The entries' shell commands call `raftchaos`.
         environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
         unshare = ("unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child")

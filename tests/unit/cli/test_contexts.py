@@ -25,7 +25,7 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
     """Listen on the Unix socket of the default address, as a local peer does."""
     monkeypatch.delenv("RAFTCHAOS_TOKEN", raising=False)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    monkeypatch.setattr(unix_socket, "_candidate_directories", lambda: [tmp_path / "run"])
+    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
     with socket.socket(socket.AF_UNIX) as listener:
         # `tmp_path` contains the user's name, so the whole path can exceed the kernel's limit for sockets.
         with short_socket_path(unix_socket.server_socket_path(LOCAL_ADDRESS)) as name:

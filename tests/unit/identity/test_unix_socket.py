@@ -184,3 +184,15 @@ def test_a_group_may_not_read_ones_own_secret(tmp_path: Path) -> None:
     file.chmod(0o440)
     with pytest.raises(HostEnvironmentError, match="other users may be able to read"):
         private_files.check_private_file(file)
+
+
+def test_a_chosen_runtime_directory_must_be_private(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.undo()
+    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, str(tmp_path / "run"))
+    assert unix_socket.runtime_directory() == tmp_path / "run"
+    (tmp_path / "run").chmod(0o777)
+    with pytest.raises(HostEnvironmentError, match="other users can access it"):
+        unix_socket.runtime_directory()
+    monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, "run")
+    with pytest.raises(HostEnvironmentError, match="expected an absolute path"):
+        unix_socket.runtime_directory()
