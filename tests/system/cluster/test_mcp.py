@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import sys
 from collections.abc import AsyncIterator
@@ -11,6 +12,7 @@ from typing import Any
 from mcp import Client, StdioServerParameters
 
 from raftchaos import Client as Cluster
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.testing.chaos import Chaos
 
 READ_TOOLS = {
@@ -37,7 +39,7 @@ spec:
 async def mcp_client(chaos: Chaos, *options: str, token: str = "") -> AsyncIterator[Client]:
     """Start `raftchaos mcp` and yield a client that is connected to it."""
     command = ["-m", "raftchaos.cli.main", "mcp", "--peer", chaos.peer, *options]
-    environment = {"RAFTCHAOS_TOKEN": token} if token else None
+    environment = {"RAFTCHAOS_TOKEN": token, RUNTIME_DIR_VARIABLE: os.environ[RUNTIME_DIR_VARIABLE]}
     async with Client(StdioServerParameters(command=sys.executable, args=command, env=environment)) as client:
         yield client
 
