@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-system applications applications-scan applications-ci verdicts weak-spots scans job-queues provider-sdks test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts weak-spots scans job-queues provider-sdks test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -26,7 +26,8 @@ help:
 	@echo "make test-simulations run the tests that check many random seeds and simulated histories"
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
 	@echo "make truths       check verdicts against simulated services with known behavior: N=1000 FIRST=1"
-	@echo "make test-system  test real processes with kills and pauses, including two minutes of torture (about half an hour)"
+	@echo "make test-system  test real processes with kills and pauses: FOLDERS=cluster MARKERS=gate (about an hour for all)"
+	@echo "make test-wheel   build the wheel, and run the demo from it in an empty environment"
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
@@ -77,15 +78,31 @@ test: $(READY)
 test-simulations: $(READY)
 	$(PYTEST) -q -n auto --dist worksteal -m simulation $(UNIT_TESTS)
 
+test-documents: $(READY)
+	RAFTCHAOS_DOCUMENTS=2000 $(PYTEST) -q tests/unit/model/test_generated_documents.py
+
 coverage: $(READY)
 	PYTEST_ADDOPTS="$$PYTEST_ADDOPTS --cov=raftchaos --cov-report=term:skip-covered --cov-report=html:build/coverage" $(MAKE) test
 
-# A worker gets a whole file, because its tests often share servers that are slow to start. `test-pods` and
-# `test-vm` are separate targets, because Kubernetes needs the whole machine and the emulator needs a whole CPU.
-# A fourth worker overloads two cores, and then verdicts become inconclusive and measurements of time go wrong.
+# Select system tests with, for example, FOLDERS="cluster security" or MARKERS=gate. `test-pods` and `test-vm` are separate
+# targets, because Kubernetes needs the whole machine and the emulator needs a whole CPU.
+FOLDERS := .
+MARKERS :=
+SYSTEM_PYTEST = $(PYTEST) -v --timeout 300 -p no:cacheprovider $(addprefix tests/system/,$(FOLDERS))
+SYSTEM_MARKERS = not (kubernetes or vm)$(if $(MARKERS), and ($(MARKERS)))
+# A folder may have only one of the two kinds of tests, and pytest exits with 5 if it selects none.
+ALLOW_NO_TESTS = || [ $$? -eq 5 ]
+
 test-system: $(READY)
-	$(PYTEST) -v --timeout 300 -n 3 --dist loadfile --no-loadscope-reorder -p no:cacheprovider \
-	  -m 'not (kubernetes or vm or soak)' tests/system
+	$(MAKE) --keep-going --jobs=1 test-system-parallel test-system-timing
+
+# A worker gets a whole file, because its tests often share servers that are slow to start.
+# A fourth worker overloads two cores, and then verdicts become inconclusive.
+test-system-parallel: $(READY)
+	$(SYSTEM_PYTEST) -n 3 --dist loadfile --no-loadscope-reorder -m '$(SYSTEM_MARKERS) and not timing' $(ALLOW_NO_TESTS)
+
+test-system-timing: $(READY)
+	$(SYSTEM_PYTEST) -m '$(SYSTEM_MARKERS) and timing' $(ALLOW_NO_TESTS)
 
 # Each service is tested twice, with its own peer. Use JOBS=4 on a busy machine, and WORDS=redis to select by name.
 verdicts: $(READY)
@@ -98,11 +115,6 @@ applications: $(READY)
 # The same applications, each started and scanned by `raftchaos scan`.
 applications-scan: $(READY)
 	$(BIN)/python -m tests.applications.scan $(WORDS)
-
-# Two applications that install quickly, with experiments that have all three verdicts. It takes under three minutes.
-applications-ci: $(READY)
-	$(BIN)/python -m tests.applications gitea/postgresql-down-issue-probe gitea/redis-hangs-issue-probe \
-	  wagtail/postgresql-slow-home-probe wagtail/redis-down-editor-load
 
 # The shop with known weak spots is searched twenty times, and the two other shops once. Every search loses its leader.
 weak-spots: $(READY)
@@ -181,6 +193,11 @@ $(IMAGE): $(READY) deploy/Dockerfile $(wildcard $(shell git ls-files raftchaos c
 	$(BIN)/python -m build
 	PYTHON=$(CURDIR)/$(BIN)/python deploy/image/files.sh build/image dist/*.whl
 	$(BIN)/python -m deploy.image.pack build/image raftchaos:latest $@
+
+test-wheel: $(READY)
+	rm -f dist/*.whl
+	$(BIN)/python -m build --quiet
+	$(PYTEST) -v -p no:cacheprovider -m gate tests/release
 
 release: $(READY)
 	rm -f $(IMAGE)

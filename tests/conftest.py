@@ -61,10 +61,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Skip a test that needs root, unless the user is root. Refuse to retry a test without a stated reason."""
-    flaky = item.get_closest_marker("flaky")
-    if flaky and not flaky.kwargs.get("reason"):
-        raise pytest.UsageError(f"{item.nodeid} is marked as flaky without a reason; add reason=... to the marker")
+    """Skip a test that needs root, unless the user is root."""
     if item.get_closest_marker("root") and os.geteuid() != 0:
         item.add_marker(pytest.mark.skip(reason="this test needs root: run it with sudo"))
 

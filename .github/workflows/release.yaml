@@ -6,6 +6,9 @@ on:
 permissions:
   contents: read
 jobs:
+  suites:
+    uses: ./.github/workflows/suites.yaml
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -24,7 +27,7 @@ jobs:
           path: dist
 
   draft:
-    needs: build
+    needs: [suites, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

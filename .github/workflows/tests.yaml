@@ -1,4 +1,4 @@
-# Every step calls a make target, so a failure can be reproduced with the same command on a laptop.
+# Every step calls make or .ci/run, so a failure can be reproduced with the same command on a laptop.
 name: tests
 on:
   pull_request:
@@ -32,22 +32,20 @@ jobs:
           python-version: ${{ matrix.python }}
       - uses: astral-sh/setup-uv@v6
       - run: make coverage
-      - run: make test-simulations
       - uses: actions/upload-artifact@v4
         with:
           name: coverage-${{ matrix.python }}
           path: build/coverage
 
-  system:
+  gate:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     container:
       image: debian:12
       # The tests create network namespaces and mounts, and orphaned processes need an init process that reaps them.
       # The overlay mounts of containerd in /tmp cannot lie on the overlay of this container.
       options: --privileged --init --volume /tmp
     env:
-      RAFTCHAOS_REQUIRE_ALL: "1"
       # A container sees no threads of the kernel.
       PYTEST_ADDOPTS: --deselect tests/system/faults/processes/test_selection.py::test_kernel_threads_are_never_selected
     steps:
@@ -55,32 +53,4 @@ jobs:
       - run: apt-get update -q && apt-get install -qy git ca-certificates
       - uses: actions/checkout@v4
       - uses: ./.github/actions/debian
-      # The job `unit` skips those of these tests that need root.
-      - run: make test
-      - run: make applications-ci
-      - run: make test-system
-      - run: make test-vm
-
-  kubernetes:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    env:
-      RAFTCHAOS_REQUIRE_ALL: "1"
-      # This file reads the audit log, which only the cluster that the tests start themselves has.
-      PYTEST_ADDOPTS: --ignore tests/system/kubernetes/pods/test_rights.py
-      RAFTCHAOS_TEST_KUBECONFIG: ${{ github.workspace }}/kind.yaml
-      RAFTCHAOS_TEST_IMPORT_IMAGE: kind load image-archive
-    steps:
-      - uses: actions/checkout@v4
-      - uses: astral-sh/setup-uv@v6
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: helm/kind-action@v1
-        with:
-          cluster_name: kind
-          node_image: kindest/node:v1.34.0
-          kubeconfig: kind.yaml
-      - run: sudo apt-get update -q && sudo apt-get install -qy nftables conntrack busybox-static prometheus
-      # The environment is installed first. Otherwise make would find the image older, and build it from Debian's packages.
-      - run: make .venv/.ready
-      - run: docker build -f deploy/Dockerfile -t raftchaos . && mkdir -p dist && docker save raftchaos -o dist/raftchaos-image.tar
-      - run: sudo --preserve-env env "PATH=$PATH" make test-pods
+      - run: bash .ci/run

@@ -64,6 +64,7 @@ def installed() -> Iterator[Run]:
         yield run
 
 
+@pytest.mark.gate
 def test_the_wheel_runs_the_demonstration(installed: Run) -> None:
     assert installed("raftchaos", "--version") == f"raftchaos {VERSION}\n"
     assert "passed" in installed("raftchaos", "demo")

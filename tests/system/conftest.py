@@ -13,11 +13,10 @@ from tests.system.debian.checks import checking
 from tests.system.debian.machine import DebianMachine
 
 SLOWEST = (
-    *("test_torture", "test_panels"),
+    *("test_how_tos", "test_first_steps", "test_panels", "test_suites"),
     *("/faults/network/", "/faults/processes/", "/faults/proxy/"),
-    *("test_power_cut", "test_clock", "test_the_first_ten_minutes"),
 )
-"""The slowest files and folders, which start first. The fault tests leave the processors to the torture test."""
+"""The slowest files and folders, which start first."""
 
 
 @pytest.fixture

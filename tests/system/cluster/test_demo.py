@@ -11,6 +11,9 @@ import time
 from pathlib import Path
 
 import psutil
+import pytest
+
+pytestmark = pytest.mark.timing
 
 MARK = "RAFTCHAOS_TEST_DEMO"
 PROMISED_SECONDS = 60.0  # The README promises this duration.

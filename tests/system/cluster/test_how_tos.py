@@ -164,7 +164,6 @@ def test_a_service_that_keeps_working_while_a_redis_cluster_master_dies(
             client.close()
 
 
-@pytest.mark.soak
 def test_a_service_that_keeps_working_while_kafka_leaders_move(
     terminal: UserTerminal, brokers: MockKafkaCluster
 ) -> None:

@@ -7,6 +7,7 @@ import signal
 import time
 
 import psutil
+import pytest
 
 from raftchaos import limits
 from tests.support.processes.cluster_driver import (
@@ -18,6 +19,8 @@ from tests.support.processes.cluster_driver import (
     outage,
     wait_until,
 )
+
+pytestmark = pytest.mark.gate
 
 MAX_REVERT_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 """The time within which a fault is reverted (guarantee G1). A proxy fault ends with the lease itself."""
@@ -51,17 +54,20 @@ def assert_frozen_peer_reverts(cluster: Cluster, shop: Shop, victim: PeerProcess
     shop.wait_clean()
 
 
+@pytest.mark.timing
 def test_a_frozen_leader_reverts_its_fault_and_is_replaced(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     assert_frozen_peer_reverts(cluster, shop, cluster.leader())
 
 
+@pytest.mark.timing
 def test_a_frozen_follower_reverts_its_fault(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()
     assert_frozen_peer_reverts(cluster, shop, next(peer for peer in cluster.running() if peer is not leader))
 
 
+@pytest.mark.timing
 def test_the_fault_of_a_killed_main_process_is_reverted(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)
     leader = cluster.leader()

@@ -7,6 +7,8 @@ import signal
 import time
 from typing import Any
 
+import pytest
+
 from raftchaos import limits
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
@@ -50,6 +52,7 @@ def test_the_load_of_a_task_decides_its_verdict(cluster: Cluster, shop: Shop) ->
     assert last_arrival(shop.upstream) < ended + 1.0
 
 
+@pytest.mark.timing
 def test_a_load_ends_when_the_main_process_is_frozen_or_dead(cluster: Cluster, shop: Shop) -> None:
     cluster.start(1, shop.proxies)
     peer = cluster["node-1"]

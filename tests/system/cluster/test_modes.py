@@ -100,6 +100,8 @@ def test_each_mode_does_what_it_says(cluster: Cluster, shop: Shop) -> None:
 
 @pytest.mark.parametrize("attempt", range(REPEAT))
 @pytest.mark.parametrize("mode", MODES)
+@pytest.mark.timing
+@pytest.mark.gate
 def test_the_leader_dies_in_the_middle_of_a_step(cluster: Cluster, shop: Shop, mode: str, attempt: int) -> None:
     shop.start(3)
     leader = cluster.leader()

@@ -9,6 +9,8 @@ import pytest
 from raftchaos import limits
 from tests.support.processes.cluster_driver import ApiError, Cluster, Shop, orchestration, outage, wait_until
 
+pytestmark = [pytest.mark.timing, pytest.mark.gate]
+
 
 def test_a_write_without_a_quorum_is_refused_before_its_caller_gives_up(cluster: Cluster, shop: Shop) -> None:
     shop.start(3)

@@ -5,7 +5,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
+import pytest
+
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
+
+pytestmark = [pytest.mark.timing, pytest.mark.gate]
 
 STEADY_STATE = [{"name": "requests work", "type": "traffic", "expect": {"errorShareBelow": 0.1}}]
 

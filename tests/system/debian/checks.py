@@ -34,7 +34,7 @@ CHECKS: Final = (
 )
 _PYTEST_ARGUMENTS: Final = (
     # Importing the other installed plug-ins would be slow in the guest.
-    *("--disable-plugin-autoload", "-p", "asyncio", "-p", "timeout", "-p", "rerunfailures", "-p", "no:cacheprovider"),
+    *("--disable-plugin-autoload", "-p", "asyncio", "-p", "timeout", "-p", "no:cacheprovider"),
     *("-q", "-s", "--timeout=300", *CHECKS),
 )
 

@@ -81,6 +81,7 @@ async def world(tmp_path: Path) -> AsyncIterator[ProxiedShop]:
     await server.stop(None)
 
 
+@pytest.mark.gate
 async def test_a_status_is_injected_and_reverted_on_an_open_channel(world: ProxiedShop) -> None:
     for number in range(50):
         assert await world.echo(b"%d" % number, trace=f"id-{number}") == b"%d" % number
@@ -160,6 +161,7 @@ async def test_an_open_bidirectional_stream_is_aborted(world: ProxiedShop) -> No
 
 
 @pytest.mark.parametrize("direction", ["downstream", "upstream"])
+@pytest.mark.timing
 async def test_matching_messages_are_delayed_and_other_calls_are_not(world: ProxiedShop, direction: str) -> None:
     await world.echo()
     run = await world.inject(action="delay", delayMs=700, match={"path": "/slow/*"}, direction=direction)

@@ -28,6 +28,8 @@ from tests.support.processes.peer_failures import (
 )
 from tests.support.requirements import require
 
+pytestmark = pytest.mark.gate
+
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 MEBI = 1024 * 1024
 SLEEPER_SCRIPT = "import time; print('up', flush=True); time.sleep(600)"

@@ -129,6 +129,7 @@ def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoPeers]:
         peers.close()
 
 
+@pytest.mark.timing
 def test_a_pulse_alternates_between_slow_and_fast_requests(stage: TwoPeers) -> None:
     settings = ("latencyMs=400", "proxy=web", "pulse.activeSeconds=1", "pulse.dormantSeconds=1")
     task = stage.inject("latency", *settings)["id"]

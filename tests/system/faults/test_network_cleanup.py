@@ -20,7 +20,7 @@ from tests.support.processes.peer_failures import (
 )
 from tests.support.requirements import require
 
-pytestmark = pytest.mark.root
+pytestmark = [pytest.mark.root, pytest.mark.gate]
 
 REVERT_BOUND_SECONDS = limits.LEASE_SECONDS + limits.REVERT_BUDGET
 SERVER_IPV4, SERVER_IPV6 = TwoHosts.THERE

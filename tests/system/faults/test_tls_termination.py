@@ -118,6 +118,7 @@ async def get_status(streams: Streams) -> int:
     return (await read_response(streams[0]))[0]
 
 
+@pytest.mark.timing
 async def test_http_error_latency_and_reset(world: TlsProxy, serve: Any) -> None:
     port = await serve(RecordingHttpService().serve)
     streams = await world.connect(port)

@@ -25,6 +25,8 @@ from tests.support.processes.toxiproxy_driver import (
     wait_until,
 )
 
+pytestmark = pytest.mark.timing
+
 
 @pytest.fixture
 def api(cluster: Cluster) -> Iterator[ToxiproxyDriver]:

@@ -17,11 +17,7 @@ WRITES = {"cluster": 150, "single": 50}
 """The number of writes before the power cut, by cluster: fifty for each peer."""
 
 
-@pytest.mark.flaky(
-    reruns=1,
-    only_rerun="the disk of the undo journal is not responding",
-    reason="a busy host can stall the guest's disk for seconds, which the reaper rightly logs as an error",
-)
+@pytest.mark.timing  # A busy host can stall the guest's disk for seconds, which the reaper logs as an error.
 @pytest.mark.timeout(1_300)
 @pytest.mark.root
 def test_acknowledged_writes_survive_a_power_cut(tmp_path: Path) -> None:

@@ -53,6 +53,8 @@ def scan_all_shops(tmp_path: Path) -> ScanAllShops:
 
 @pytest.mark.timeout(300)  # The first run also installs the libraries of the shops.
 @pytest.mark.servers
+@pytest.mark.timing
+@pytest.mark.gate
 def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShops) -> None:
     mistakes = [
         f"{shop.language}: {mistake}"
@@ -64,6 +66,8 @@ def test_a_scan_finds_exactly_the_planted_weaknesses(scan_all_shops: ScanAllShop
 
 @pytest.mark.timeout(300)
 @pytest.mark.servers
+@pytest.mark.timing
+@pytest.mark.gate
 def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops) -> None:
     for shop, result in scan_all_shops(repaired=True).items():
         assert find_mistakes(result, ()) == [], shop.language

@@ -89,12 +89,14 @@ def queue(tmp_path: Path, ports: tuple[int, int]) -> Queue:
     return Queue(tmp_path, *ports)
 
 
+@pytest.mark.gate
 def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue) -> None:
     report, trials = queue.counted_scan("sound", "--trial=resets", "--trial=kill", "--fault-producer", code=0)
     assert [trial.trial.name for trial in trials] == ["resets", "kill"]
     assert not report.not_reached
 
 
+@pytest.mark.gate
 def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
     report, (restart,) = queue.counted_scan("strands", "--trial=restart", "--recover-within=3s", code=1)
     assert [finding.fingerprint for finding in report.findings] == ["unfinished_jobs:redis:restart"]

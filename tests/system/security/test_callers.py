@@ -10,6 +10,8 @@ import pytest
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
 from tests.support.secure_cluster import run_cli
 
+pytestmark = pytest.mark.gate
+
 
 @pytest.fixture
 def peer(cluster: Cluster) -> PeerProcess:

@@ -27,6 +27,8 @@ from tests.support.requirements import require_programs
 from tests.support.secure_cluster import create_join_token, curl, run_cli, write_trusted_cas
 from tests.system.torture.machines import build_wall_clock
 
+pytestmark = pytest.mark.gate
+
 YEAR = 365 * 86_400
 
 

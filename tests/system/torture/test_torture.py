@@ -23,6 +23,8 @@ from tests.system.torture.schedule import SHORT_SEED, Schedule, draw
 from tests.system.torture.traffic import close_all, watchers
 from tests.system.torture.workload import clients
 
+pytestmark = pytest.mark.timing
+
 MINUTES = float(os.environ.get("RAFTCHAOS_TORTURE_MINUTES") or 0)
 SEED = int(os.environ.get("RAFTCHAOS_TORTURE_SEED") or (secrets.randbelow(10**6) if MINUTES else SHORT_SEED))
 SECONDS = MINUTES * 60 or 100.0

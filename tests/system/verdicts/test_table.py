@@ -11,6 +11,8 @@ from tests.support.requirements import require_programs
 from tests.system.verdicts.entries import entries
 from tests.system.verdicts.runner import EntryResult, play
 
+pytestmark = pytest.mark.timing
+
 CHOSEN = (
     "redis is down, the page does without",
     "the leader is restarted meanwhile, payments are down",

@@ -182,6 +182,7 @@ async def test_tcp_is_slowed_by_outgoing_loss(hosts: TwoHosts, make: FaultFactor
     assert len(slow) >= 2, "a retransmission waits for its timer"
 
 
+@pytest.mark.timing
 async def test_a_reset_refuses_at_once(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("packet_reject", hosts=SERVER_IPV4, ports=PORT)
     await fault.inject()

@@ -18,7 +18,7 @@ from tests.support.requirements import require
 pytestmark = pytest.mark.root
 
 
-@pytest.mark.flaky(reruns=1, reason="on an overloaded machine, TCP can fall below four fifths of the permitted rate")
+@pytest.mark.timing
 async def test_outgoing_traffic_is_limited_to_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make(
         "network_bandwidth",
@@ -37,6 +37,7 @@ async def test_outgoing_traffic_is_limited_to_the_configured_rate(hosts: TwoHost
     assert (await fault.revert())["touched"] > 0
 
 
+@pytest.mark.timing
 async def test_a_very_slow_link_carries_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
     """The queue of such a link is shorter than the amount that the kernel hands over at once."""
     await make(
@@ -55,6 +56,7 @@ async def test_a_limit_above_the_traffic_touches_nothing(hosts: TwoHosts, make: 
     assert effect["touched"] == 0
 
 
+@pytest.mark.timing
 async def test_incoming_traffic_is_limited_to_the_configured_rate(hosts: TwoHosts, make: FaultFactory) -> None:
     fault = make("network_bandwidth", hosts=SERVER_IPV4, interface="wire", kilobytesPerSecond=400, direction="incoming")
     await fault.inject()

@@ -29,6 +29,7 @@ async def test_the_first_requests_of_a_client_fail(world: ProxyProcessDriver) ->
     assert (await world.process.revert(run))["touched"] == 2
 
 
+@pytest.mark.timing
 async def test_a_delayed_error(world: ProxyProcessDriver) -> None:
     run = await inject(world, "http_error", "web", statusCode=504, delayMs=600, match={"path": "/held"})
     streams = await world.connect()
@@ -84,6 +85,7 @@ async def test_headers(world: ProxyProcessDriver) -> None:
     assert (await world.process.revert(run))["touched"] == 1
 
 
+@pytest.mark.timing
 async def test_rate_limit(world: ProxyProcessDriver) -> None:
     run = await inject(world, "rate_limit", "web", requestsPerSecond=20, burst=2)
     streams = await world.connect()
@@ -153,6 +155,8 @@ async def app(world: ProxyProcessDriver) -> AsyncIterator[tuple[web.Application,
             await world.process.remove_proxy("app")
 
 
+@pytest.mark.timing
+@pytest.mark.gate
 async def test_websocket_messages_are_dropped_delayed_and_damaged(
     world: ProxyProcessDriver, app: tuple[web.Application, str]
 ) -> None:

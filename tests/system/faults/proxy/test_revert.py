@@ -53,6 +53,7 @@ async def flooded(world: ProxyProcessDriver) -> asyncio.Task[None] | None:
 
 
 @pytest.mark.parametrize("state", [blocked, half_open, flooded])
+@pytest.mark.timing
 async def test_a_fault_is_reverted_within_a_second_and_disturbs_nothing_else(
     world: ProxyProcessDriver, state: Callable[[ProxyProcessDriver], Awaitable[asyncio.Task[None] | None]]
 ) -> None:

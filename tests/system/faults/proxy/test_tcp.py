@@ -21,6 +21,8 @@ from tests.support.processes.proxy_streams import (
 )
 from tests.support.proxy.process_driver import ProxyProcessDriver
 
+pytestmark = pytest.mark.timing
+
 
 @pytest.mark.parametrize("milliseconds", [5, 50])
 async def test_latency_as_the_client_sees_it(world: ProxyProcessDriver, milliseconds: int) -> None:

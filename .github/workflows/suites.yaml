@@ -1,0 +1,56 @@
+# Runs all suites of .ci/suites every night, before a release, and on request.
+name: suites
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_call:
+  workflow_dispatch:
+permissions:
+  contents: read
+jobs:
+  suite:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [gate, cluster, faults, interfaces, simulations, vm, release, applications, scans, job-queues, mutants]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: debian:12
+      # The tests create network namespaces and mounts, and orphaned processes need an init process that reaps them.
+      # The overlay mounts of containerd in /tmp cannot lie on the overlay of this container.
+      options: --privileged --init --volume /tmp
+    env:
+      # A container sees no threads of the kernel.
+      PYTEST_ADDOPTS: --deselect tests/system/faults/processes/test_selection.py::test_kernel_threads_are_never_selected
+    steps:
+      # Without git, the checkout would be a plain copy of the files, which the tests of the repository cannot use.
+      - run: apt-get update -q && apt-get install -qy git ca-certificates
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/debian
+      - run: bash .ci/run ${{ matrix.suite }}
+
+  # The cluster that these tests start themselves needs cgroup v1, which hosted runners lack, so this suite uses kind.
+  pods:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      RAFTCHAOS_REQUIRE_ALL: "1"
+      # This file reads the audit log, which only the cluster that the tests start themselves has.
+      PYTEST_ADDOPTS: --ignore tests/system/kubernetes/pods/test_rights.py
+      RAFTCHAOS_TEST_KUBECONFIG: ${{ github.workspace }}/kind.yaml
+      RAFTCHAOS_TEST_IMPORT_IMAGE: kind load image-archive
+    steps:
+      - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v6
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: helm/kind-action@v1
+        with:
+          cluster_name: kind
+          node_image: kindest/node:v1.34.0
+          kubeconfig: kind.yaml
+      - run: sudo apt-get update -q && sudo apt-get install -qy nftables conntrack busybox-static prometheus
+      # The environment is installed first. Otherwise make would find the image older, and build it from Debian's packages.
+      - run: make .venv/.ready
+      - run: docker build -f deploy/Dockerfile -t raftchaos . && mkdir -p dist && docker save raftchaos -o dist/raftchaos-image.tar
+      - run: sudo --preserve-env env "PATH=$PATH" make test-pods
