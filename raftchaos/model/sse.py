@@ -12,6 +12,8 @@ from raftchaos.errors import RaftchaosError
 
 MAX_LINE_BYTES: int = 256 * 1024
 """The longest line that the decoder accepts. The events that raftchaos sends are far shorter."""
+JSON_LINES_TYPES = ("ndjson", "ldjson", "jsonl", "jsonlines", "json-lines", "json-seq", "json-stream", "stream+json")
+"""The endings of the media types of streams that have one line of JSON for each event, in place of SSE."""
 
 
 class ServerSentEvent(Struct, frozen=True):

@@ -17,6 +17,7 @@ from typing import Final
 
 import msgspec
 
+from raftchaos.model.sse import JSON_LINES_TYPES
 from raftchaos.model.state.probe_failures import ErrorInResponse, IncompleteBody, MediaTypeChanged
 from raftchaos.model.state.response_shapes import (
     MAX_FINGERPRINT_LENGTH,
@@ -46,7 +47,6 @@ _LOGIN_PATH: Final = re.compile(
 
 _MEDIA_TYPE: Final = re.compile(r"[a-z0-9.+-]+/[a-z0-9.+-]+")
 _EVENT_STREAM_TYPE: Final = "text/event-stream"
-_JSON_LINES_TYPES: Final = ("ndjson", "jsonl", "jsonlines", "json-seq", "stream+json")
 _MARKUP_TYPES: Final = ("html", "xml")
 _HTML_END: Final = "</html>"
 _HTML_TAIL_LENGTH: Final = 16_384
@@ -94,7 +94,7 @@ def _body_shape(response: HttpResponse) -> BodyShape:
     is_json = _is_json(response)
     end_marker = _end_marker(response)
     # Structured text is not compared by its prefix: a page with less content is whole if it has its end.
-    is_plain_text = not (is_json or end_marker or media_type.endswith(_MARKUP_TYPES + _JSON_LINES_TYPES))
+    is_plain_text = not (is_json or end_marker or media_type.endswith(_MARKUP_TYPES + JSON_LINES_TYPES))
     plain_text = response.text.encode() if is_plain_text else b""
     return BodyShape(
         (media_type,),
@@ -282,7 +282,7 @@ def _is_json(response: HttpResponse) -> bool:
     """Return whether a body is JSON. A bare number or string counts only if the media type says so."""
     if not (_media_type(response).endswith("json") or response.text.lstrip().startswith(("{", "["))):
         return False
-    if _media_type(response).endswith(_JSON_LINES_TYPES):
+    if _media_type(response).endswith(JSON_LINES_TYPES):
         return False  # A stream with a single event would be valid JSON, although the next stream need not be.
     try:
         _JSON_VALUE.decode(response.text)
@@ -322,7 +322,7 @@ def _explicit_end(data: str) -> str:
 def _events(response: HttpResponse) -> list[str]:
     """Split a stream of server-sent events or JSON lines into its events. Any other body has none."""
     media_type = _media_type(response)
-    if media_type.endswith(_JSON_LINES_TYPES):
+    if media_type.endswith(JSON_LINES_TYPES):
         return [line for line in response.text.split("\n") if line.strip()]
     if media_type != _EVENT_STREAM_TYPE:
         return []

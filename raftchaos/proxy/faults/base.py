@@ -27,15 +27,15 @@ from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
 from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
-from raftchaos.proxy.calls.call import ActiveCall, CallDescription
+from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.toxic import CallToxic
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.hash_random import ByteCorruptor
 from raftchaos.proxy.engine.toxic import ClientInfo, EffectCounters, FaultResponse, Toxic, TrafficFault
+from raftchaos.proxy.protocols.http1.events import ContentScanner, EventCountdown
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead, accepting_decodable_codings
-from raftchaos.proxy.protocols.http1.sse import EventCountdown
 from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
 from raftchaos.safe_regex import Glob
 
@@ -226,7 +226,7 @@ class EditSpec(NamedTuple):
     keep_bytes: int | None = None
     """The number of body bytes to deliver, or None for all."""
     keep_events: int | None = None
-    """The number of server-sent events to deliver before `keep_bytes` starts counting."""
+    """The number of events to deliver before `keep_bytes` starts counting."""
     close_mode: CloseMode | None = None
     """The way to close the connection after truncating the body.
 
@@ -243,9 +243,9 @@ class EditSpec(NamedTuple):
 class SpecifiedEdit(Edit):
     """Applies an `EditSpec` to one message, and counts the message as affected if it actually changes."""
 
-    def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int, call: ActiveCall | None) -> None:
+    def __init__(self, toxic: HttpToxic[Any], spec: EditSpec, direction: int, exchange: Exchange) -> None:
         super().__init__()
-        self._call = call
+        self._call = exchange.call
         self.reads_body = (spec.body, spec.keep_bytes, spec.corrupt_rate) != (None, None, None)
         self.needs_decoding = spec.needs_decoding and self.reads_body and spec.body is None
         self._toxic = toxic
@@ -255,7 +255,9 @@ class SpecifiedEdit(Edit):
         # The first bytes of the original body. Just enough are kept to detect whether the replacement differs.
         self._original_prefix = b""
         self._bytes_left = sys.maxsize if spec.keep_bytes is None else spec.keep_bytes
-        self._events = EventCountdown(spec.keep_events or 0)
+        self._events: EventCountdown | None = None
+        if spec.keep_events and exchange.response is not None:
+            self._events = EventCountdown(spec.keep_events, ContentScanner.for_response(exchange.response))
         self._corruptor = ByteCorruptor(spec.corrupt_rate or 0, "bitFlips", toxic.fault.seed, *toxic.request_id)
         self._corruptor.corrupt_next_byte()
 
@@ -306,7 +308,7 @@ class SpecifiedEdit(Edit):
             return b""
         is_reverted = self._toxic.is_reverted
         is_spared = is_reverted and (spec.close_mode is not None or bool(spec.final_event))
-        event_bytes = self._events.consume(data)
+        event_bytes = 0 if self._events is None else self._events.consume(data)
         if len(data) - event_bytes > self._bytes_left and not is_spared:
             data = data[: event_bytes + self._bytes_left] + spec.final_event
             self.close_mode = spec.close_mode
@@ -370,7 +372,7 @@ class HttpEditToxic(HttpToxic[HttpEditFault]):
             gains_body = spec.status is not None and exchange.head.method != "HEAD"
             new_body = (spec.body or b"") if gains_body else None
             spec = spec._replace(body=new_body, keep_bytes=None, corrupt_rate=None)
-        return SpecifiedEdit(self, spec, direction, exchange.call)
+        return SpecifiedEdit(self, spec, direction, exchange)
 
 
 class ResponseEditToxic(HttpEditToxic):

@@ -17,10 +17,10 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic
 from raftchaos.proxy.faults.base import EditSpec, HttpEditFault, ResponseContentToxic
+from raftchaos.proxy.protocols.http1.events import EventCountdown, ResponseScanner, has_events
 from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, content_codings
-from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
 _CLOSE_MODES: Final = {"reset": CloseMode.FLUSH_AND_RESET, "close": CloseMode.CLOSE}
 
@@ -37,7 +37,7 @@ class StallToxic(ResponseContentToxic):
     def __init__(self, fault: HttpAbort, connection_number: int, client: ClientInfo) -> None:
         super().__init__(fault, connection_number, client)
         self._selected_exchange = -1  # The number of the exchange that was selected last.
-        self._events = EventCountdown(0)
+        self._events: EventCountdown | None = None
         self._bytes_left = 0
         self._is_stalled = False
 
@@ -46,9 +46,8 @@ class StallToxic(ResponseContentToxic):
         if edit is None or exchange.response is None:
             return None
         self._selected_exchange = exchange.number
-        # `EventCountdown` counts server-sent events by the empty line that ends each. The response head also ends with
-        # an empty line, so add 1 for the head.
-        self._events = EventCountdown(1 + (self.fault.edit_spec.keep_events or 0))
+        event_count = 1 + (self.fault.edit_spec.keep_events or 0)  # The head counts as an event.
+        self._events = EventCountdown(event_count, ResponseScanner(exchange.response))
         self._bytes_left = self.fault.edit_spec.keep_bytes or 0
         return DecodingEdit() if edit.needs_decoding and content_codings(exchange.response) else None
 
@@ -58,7 +57,7 @@ class StallToxic(ResponseContentToxic):
     def shape(self, direction: int, exchange: Exchange | None, at: float, data: bytes) -> TimedChunks:
         if self._is_stalled:
             return [(NEVER, data)]
-        if exchange is None or exchange.number != self._selected_exchange:
+        if self._events is None or exchange is None or exchange.number != self._selected_exchange:
             return [(at, data)]
         event_bytes = self._events.consume(data)
         kept_bytes = min(len(data), event_bytes + self._bytes_left)
@@ -75,7 +74,7 @@ class StallToxic(ResponseContentToxic):
 
 
 class HttpAbort(HttpEditFault):
-    """Truncates responses after a number of body bytes or server-sent events."""
+    """Truncates responses after a number of body bytes or events."""
 
     type: ClassVar[str] = "http_abort"
 
@@ -103,9 +102,13 @@ class HttpAbort(HttpEditFault):
     def applies_to(self, response: ResponseHead) -> bool:
         """Return whether the fault can truncate this response.
 
-        Truncating after a number of events requires a stream of server-sent events without a declared length.
+        Truncating after a number of events requires a stream without a declared length. The error events of providers
+        exist only as server-sent events.
         """
-        return self.edit_spec.keep_events is None or (is_event_stream(response) and response.length is None)
+        if self.edit_spec.keep_events is None:
+            return True
+        is_stream = has_events(response) if self._provider is None else is_event_stream(response)
+        return is_stream and response.length is None
 
     def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
         if self._stalls:

@@ -10,6 +10,7 @@ a request with its response. The fault's *effect* is a set of named counters tha
 
 from __future__ import annotations
 
+import itertools
 import math
 from typing import ClassVar
 
@@ -22,12 +23,10 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, FaultResponse, TimedChunks, Toxic
 from raftchaos.proxy.faults.base import HttpFault, HttpToxic, limit_to_calls
+from raftchaos.proxy.protocols.http1.events import ResponseScanner, has_events
 from raftchaos.proxy.protocols.http1.framing import Exchange
-from raftchaos.proxy.protocols.http1.parser import is_event_stream
 from raftchaos.proxy.protocols.http1.rewrite import DecodingEdit, Edit, MutableHead, content_codings
-from raftchaos.proxy.protocols.http1.sse import EventCountdown
 
-_EVENT_WINDOW_BYTES = 4096  # Events are searched in slices, because copying the rest for each takes quadratic time.
 _PARETO_SHAPE = 3.0  # The smallest integer shape with a finite standard deviation.
 _PARETO_MEAN = _PARETO_SHAPE / (_PARETO_SHAPE - 1)
 _PARETO_DEVIATION = math.sqrt(_PARETO_SHAPE / (_PARETO_SHAPE - 2)) / (_PARETO_SHAPE - 1)
@@ -45,10 +44,11 @@ class LatencyToxic(HttpToxic["Latency"]):
 
     __slots__ = (
         "_burst_count",
-        "_current_event",
         "_delays",
         "_event_due_at",
+        "_has_event_ended",
         "_last_counted_exchange",
+        "_scanner",
         "_stream_exchange",
     )
 
@@ -58,10 +58,10 @@ class LatencyToxic(HttpToxic["Latency"]):
         super().__init__(fault, connection_number, client)
         self._burst_count = 0
         self._last_counted_exchange = -1
-        # The number of the exchange whose response is a stream of server-sent events.
+        # The number of the exchange whose response is a stream of events.
         self._stream_exchange = -1
-        # Finds the end of the server-sent event that is being forwarded.
-        self._current_event = EventCountdown(1)
+        self._scanner: ResponseScanner | None = None
+        self._has_event_ended = False
         self._event_due_at = 0.0
         # For each direction, the number of the current exchange and its delay.
         self._delays: list[tuple[int, float]] = [(-1, 0.0), (-1, 0.0)]
@@ -80,7 +80,7 @@ class LatencyToxic(HttpToxic["Latency"]):
         response = exchange.response
         if not self.fault.every_event or direction != DOWNSTREAM or response is None:
             return False
-        return is_event_stream(response) and bool(content_codings(response))
+        return has_events(response) and bool(content_codings(response))
 
     def shapes(self, direction: int) -> bool:
         return direction in self.fault.directions
@@ -102,36 +102,32 @@ class LatencyToxic(HttpToxic["Latency"]):
             return [(at, data)]
         self.fault.effect.add("bytes", len(data))
         response = exchange.response if exchange is not None and self.fault.every_event else None
-        if exchange is not None and response is not None and direction == DOWNSTREAM and is_event_stream(response):
-            return self._delay_events(exchange.number, at, data, delay)
+        if exchange is not None and response is not None and direction == DOWNSTREAM and has_events(response):
+            if self._scanner is None or exchange.number != self._stream_exchange:
+                self._stream_exchange = exchange.number
+                self._scanner = ResponseScanner(response)
+                self._has_event_ended = False
+            return self._delay_events(self._scanner, at, data, delay)
         return [(at + delay, data)]
 
-    def _delay_events(self, exchange_number: int, at: float, data: bytes, delay: float) -> TimedChunks:
-        """Send each server-sent event `delay` seconds after the previous one. The response head is not delayed."""
-        if exchange_number != self._stream_exchange:
-            self._stream_exchange = exchange_number
-            # The head ends with an empty line, so treat it as the first event.
-            self._current_event = EventCountdown(1)
+    def _delay_events(self, scanner: ResponseScanner, at: float, data: bytes, delay: float) -> TimedChunks:
+        """Send each event `delay` seconds after the previous one. The response head is not delayed."""
         chunks: TimedChunks = []
         self._event_due_at = max(self._event_due_at, at)
-        offset = 0
-        event_count = 0
-        while offset < len(data) and event_count < limits.MAX_DELAYED_EVENTS:
-            window = data[offset : offset + _EVENT_WINDOW_BYTES]
-            has_event_ended = self._current_event.done
-            # In a chunked response, a line break follows the event to end the HTTP chunk. Send that line break together
-            # with the event, because clients do not read the event until its chunk is complete.
-            piece_length = len(window) - len(window.lstrip(b"\r\n")) if has_event_ended else 0
-            if has_event_ended and not piece_length:
-                self._current_event = EventCountdown(1)
-                self._event_due_at += delay
-                event_count += 1
-            piece_length = piece_length or self._current_event.consume(window)
-            chunks.append((self._event_due_at, window[:piece_length]))
-            offset += piece_length
-        if offset < len(data):
-            self._current_event = EventCountdown(1)
-            chunks.append((self._event_due_at, data[offset:]))
+        ends = list(itertools.islice(scanner.event_ends(data), limits.MAX_DELAYED_EVENTS))
+        for index, (start, end) in enumerate(itertools.pairwise([0, *ends, len(data)])):
+            piece = data[start:end]
+            if self._has_event_ended:
+                # In a chunked response, a line break follows the event to end the HTTP chunk. Send that line break
+                # together with the event, because clients do not read the event until its chunk is complete.
+                piece = piece.lstrip(b"\r\n")
+                if line_break := data[start : end - len(piece)]:
+                    chunks.append((self._event_due_at, line_break))
+                if piece:
+                    self._event_due_at += delay
+            if piece:
+                chunks.append((self._event_due_at, piece))
+                self._has_event_ended = index < len(ends)
         return chunks
 
     def _exchange_delay(self, direction: int, exchange: Exchange) -> float:
@@ -151,7 +147,7 @@ class LatencyToxic(HttpToxic["Latency"]):
 
 
 class EventLatencyToxic(LatencyToxic):
-    """A latency toxic for the parameter `everyEvent`, which delays each server-sent event separately.
+    """A latency toxic for the parameter `everyEvent`, which delays each event of a stream separately.
 
     The toxic needs to see response heads in order to recognize event streams, and request heads because they determine
     how a stream is compressed.

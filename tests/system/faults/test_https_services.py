@@ -32,6 +32,7 @@ server.on("stream", (stream, head) => {
   else if (path == "/early") stream.respond({":status": 413}, {endStream: true})
   else if (path == "/broken") { respond(); stream.write("half", () => stream.destroy(new Error())) }
   else if (path == "/events") { respond({"content-type": "text/event-stream"}); stream.end("data: a\\n\\n".repeat(9)) }
+  else if (path == "/lines") { respond({"content-type": "application/x-ndjson"}); stream.end("{}\\n".repeat(9)) }
   else {
     if (path == "/last") stream.session.close()
     const body = JSON.stringify(head)
@@ -120,6 +121,7 @@ def test_http_faults_work(cluster: Cluster, client: http.client.HTTPConnection) 
         assert (status, json.loads(body)["error"]["type"]) == (529, "overloaded_error")
     with active_fault(cluster, "http_abort", afterEvents=3, ending="complete"):
         assert fetch(client, "/events") == (200, b"data: a\n\n" * 3)
+        assert fetch(client, "/lines") == (200, b"{}\n" * 3)
     assert fetch(client, "/events") == (200, b"data: a\n\n" * 9)
 
 

@@ -230,3 +230,66 @@ def test_a_stream_gets_no_error_event_after_the_fault_has_ended() -> None:
 )
 def test_an_error_event_needs_consistent_parameters(fields: dict[str, Any]) -> None:
     assert HttpAbortParameters(**fields).validate() is not None
+
+
+# ---- JSON lines
+
+JSON_LINES = [b'{"word": 0}\n', b'{"word": 1}\r\n', b'\n{"word": 2}\n', b'{"word": 3}\n', b'{"done": true}\n']
+NDJSON = "Content-Type: application/x-ndjson"
+JSON_CONTENT = b"".join(JSON_LINES)
+JSON_STREAMS = {
+    "chunks that split lines": chunked_response(JSON_CONTENT, NDJSON),
+    "compressed": chunked_response(gzip.compress(JSON_CONTENT), NDJSON, GZIP),
+    "until closed": b"HTTP/1.1 200 OK\r\n%s\r\n\r\n%s" % (NDJSON.encode(), JSON_CONTENT),
+}
+
+
+def content_so_far(driver: EngineDriver) -> bytes:
+    head, _, body = driver.sent[DOWNSTREAM].partition(b"\r\n\r\n")
+    if b"chunked" not in head:
+        return body
+    content = b""
+    while body and not body.startswith(b"0\r\n"):
+        size, _, body = body.partition(b"\r\n")
+        content += body[: int(size, 16)]
+        body = body[int(size, 16) + 2 :]
+    return content
+
+
+@pytest.mark.parametrize("name", JSON_STREAMS)
+@pytest.mark.parametrize("ending", ["reset", "close", "complete", "stall"])
+@settings(max_examples=20)
+@given(offsets=st.lists(st.integers(0, 500), max_size=9))
+def test_a_stream_ends_after_some_json_lines(name: str, ending: str, offsets: list[int]) -> None:
+    driver = EngineDriver([fault("http_abort", afterBytes=0, afterEvents=3, ending=ending)])
+    driver.client(GET)
+    for piece in split_at(JSON_STREAMS[name], offsets):
+        if driver.over is None:
+            driver.service(piece)
+    assert content_so_far(driver) == b"".join(JSON_LINES[:3])
+
+
+@pytest.mark.parametrize("name", JSON_STREAMS)
+@settings(max_examples=20)
+@given(offsets=st.lists(st.integers(0, 500), max_size=9))
+def test_each_json_line_is_late(name: str, offsets: list[int]) -> None:
+    driver = EngineDriver([fault("latency", latencyMs=100, everyEvent=True)])
+    receive(driver, JSON_STREAMS[name], offsets)
+    for count in range(len(JSON_LINES) + 1):
+        assert content_so_far(driver).strip() == b"".join(JSON_LINES[:count]).strip()
+        driver.advance(0.1)
+
+
+@pytest.mark.parametrize(
+    "subtype", ["ndjson", "X-NDJSON; charset=utf-8", "jsonl", "x-jsonlines", "json-seq", "stream+json", "x-json-stream"]
+)
+def test_the_media_types_of_json_lines_are_recognized(subtype: str) -> None:
+    driver = EngineDriver([fault("http_abort", afterBytes=0, afterEvents=1, ending="complete")])
+    exchange(driver, reply=chunked_response(JSON_CONTENT, f"Content-Type: application/{subtype}"))
+    assert content_so_far(driver) == JSON_LINES[0]
+
+
+def test_json_lines_get_no_server_sent_error_event() -> None:
+    abort = fault("http_abort", afterBytes=0, afterEvents=1, ending="error", provider="openai")
+    exchange(EngineDriver([abort]), reply=chunked_response(JSON_CONTENT, NDJSON))
+    assert abort.effect.report() == {"touched": 0, "unmatched": 1}

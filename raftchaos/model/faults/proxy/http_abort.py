@@ -14,8 +14,9 @@ from raftchaos.model.schema.violations import FieldConflict, MissingField, Viola
 class HttpAbortParameters(ResponseFaultParameters):
     """Delivers only the beginning of a response. Responses without a body pass unchanged.
 
-    With `afterEvents` or `ending: error`, only streams of server-sent events are affected, such as those that language
-    models send. In a compressed response, the bytes and events of the decoded body count.
+    With `afterEvents`, only streams of server-sent events or JSON lines are affected, such as those that language
+    models send. `ending: error` needs server-sent events. In a compressed response, the bytes and events of the decoded
+    body count.
     """
 
     after_bytes: Annotated[
@@ -25,8 +26,8 @@ class HttpAbortParameters(ResponseFaultParameters):
     ] = 0
     after_events: Annotated[
         ByteCount | None,
-        "Number of server-sent events that are delivered before the interruption. `afterBytes` then counts from the "
-        "start of the next event.",
+        "Number of server-sent events or JSON lines that are delivered before the interruption. `afterBytes` then "
+        "counts from the start of the next event.",
     ] = None
     ending: Annotated[
         Literal["reset", "close", "stall", "complete", "error"],

@@ -472,11 +472,15 @@ class ChunkedBody:
         self._remaining = length + 2 if length else 0
 
 
+def media_type(head: ResponseHead) -> str:
+    """Return the media type of a response in lower case and without parameters, or "" if it has none."""
+    content_type = next((value for name, value in head.headers if name.lower() == b"content-type"), b"")
+    return content_type.partition(b";")[0].strip().lower().decode("latin-1")
+
+
 def is_event_stream(head: ResponseHead) -> bool:
     """Return whether the response is a stream of server-sent events."""
-    return any(
-        name.lower() == b"content-type" and value.startswith(b"text/event-stream") for name, value in head.headers
-    )
+    return media_type(head) == "text/event-stream"
 
 
 def request_body(head: RequestHead) -> Body | None:
