@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 from raftchaos import syscalls
 
 if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
+    from asyncio import AbstractEventLoop, BaseTransport
 
 IS_LINUX: Final = sys.platform == "linux"
 
@@ -130,6 +130,16 @@ class PeerCredentials(NamedTuple):
     pid: int
     """The process ID, or 0 if it is not known."""
     uid: int
+
+
+def open_socket_of(transport: BaseTransport | None) -> socket.socket | None:
+    """Return the socket of a transport, or None if it has been closed.
+
+    A socket can be closed before its protocol learns of that. A TLS transport then has no socket, whereas uvloop
+    returns one whose methods raise ValueError instead of OSError.
+    """
+    sock: socket.socket | None = None if transport is None else transport.get_extra_info("socket")
+    return None if sock is None or sock.fileno() < 0 else sock
 
 
 def private_socket_credentials(sock: socket.socket) -> PeerCredentials:

@@ -178,7 +178,7 @@ class Guard:
         return caller
 
     def _caller_from_socket(self, request: web.Request) -> Caller:
-        sock = request.transport.get_extra_info("socket") if request.transport is not None else None
+        sock = portability.open_socket_of(request.transport)
         if sock is None:
             raise Unauthenticated("the connection was closed before the caller could be identified")
         uid = portability.private_socket_credentials(sock).uid

@@ -12,6 +12,7 @@ from typing import Any, Final, Protocol
 
 from raftchaos import limits
 from raftchaos.consensus.transport.handshake import MAX_HELLO_BYTES, RejectionLog
+from raftchaos.portability import open_socket_of
 from raftchaos.records import wire
 
 KEEPALIVE: Final = wire.frame(b"")
@@ -73,7 +74,7 @@ class Connection(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]  # uvloop's class does not derive from asyncio's.
         self.socket_address = transport.get_extra_info("peername")
         self.certificate = transport.get_extra_info("peercert")
-        sock = transport.get_extra_info("socket")
+        sock = open_socket_of(transport)
         if sock is not None and sock.family in (socket.AF_INET, socket.AF_INET6):
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._owner.on_opened(self)

@@ -25,6 +25,7 @@ from typing import Final, Protocol, cast
 
 from raftchaos import limits
 from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
+from raftchaos.portability import open_socket_of
 from raftchaos.proxy.runtime.work_budget import MIN_SLICE_BYTES, SocketEvent, WorkBudget
 from raftchaos.subprocesses.sandbox import SANDBOX_UID
 
@@ -181,10 +182,11 @@ class SocketEndpoint(asyncio.Protocol):
 
     def _read_remaining(self) -> None:
         """Read the data left in a broken socket. After a failed write, received data may still be unread."""
-        if self.transport is None or not is_raw_transport(self.transport):
+        sock = open_socket_of(self.transport)
+        if self.transport is None or sock is None or not is_raw_transport(self.transport):
             return
         with contextlib.suppress(OSError):
-            while data := os.read(self.transport.get_extra_info("socket").fileno(), limits.PROXY_BUFFER_BYTES):
+            while data := os.read(sock.fileno(), limits.PROXY_BUFFER_BYTES):
                 self.data_received(data)
 
     # ---- The work budget
@@ -267,7 +269,9 @@ def configure_socket(transport: asyncio.Transport) -> None:
     connection that carries the traffic of arbitrary clients must not appear to belong to root or to the user who runs
     raftchaos.
     """
-    sock = transport.get_extra_info("socket")
+    sock = open_socket_of(transport)
+    if sock is None:
+        return
     if sock.family != socket.AF_UNIX:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -283,8 +287,8 @@ def is_raw_transport(transport: asyncio.Transport) -> bool:
 
 def reset_on_close(transport: asyncio.Transport) -> None:
     """Make the socket send a TCP reset when it is closed."""
-    sock = transport.get_extra_info("socket")
-    if sock is None:  # A TLS transport loses its socket before it reports the end of the connection.
+    sock = open_socket_of(transport)
+    if sock is None:
         return
     with contextlib.suppress(OSError):
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)

@@ -7,14 +7,16 @@ import contextlib
 import os
 import signal
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.proxy.runtime.endpoints import configure_socket, reset_on_close
 from tests.support.proxy.process_driver import listener, request
+from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.waiting import until
 
 LINGER_RESET = b"\1\0\0\0\0\0\0\0"  # A `struct linger` with which closing sends RST.
@@ -70,3 +72,16 @@ async def test_a_response_arrives_although_the_service_read_only_the_request_hea
         finally:
             os.kill(process.pid, signal.SIGCONT)
         assert await loop.sock_recv(client, 1000) == response
+
+
+@pytest.mark.parametrize("set_options", [reset_on_close, configure_socket])
+def test_a_socket_that_is_already_closed_is_left_alone(set_options: Callable[[asyncio.Transport], None]) -> None:
+    async def check() -> None:
+        with listener() as server:
+            transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, *server.getsockname())
+            sock = transport.get_extra_info("socket")
+            transport.abort()
+            await until(lambda: sock.fileno() < 0)
+            set_options(transport)
+
+    run_in_proxy_loop(check())
