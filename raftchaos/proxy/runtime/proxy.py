@@ -37,17 +37,16 @@ from raftchaos.errors import RaftchaosError
 from raftchaos.forward_proxy import ForwardProxy, forward_proxy_url
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
 from raftchaos.identity.tls_upstream import UpstreamTls
-from raftchaos.model.faults.proxy.http_modify import HttpModifyParameters
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.own_addresses import Listener, on_all_addresses, reaches_listener
+from raftchaos.portability import open_socket_of
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults.blackhole import Blackhole
 from raftchaos.proxy.faults.connection_refused import ConnectionRefused
-from raftchaos.proxy.faults.http_modify import HttpModify
 from raftchaos.proxy.faults.tls_handshake import TlsHandshake
 from raftchaos.proxy.runtime.announcements import bypasses_proxies
 from raftchaos.proxy.runtime.cluster_endpoints import AddressRewritingLayer, ClusterPortMap
@@ -55,6 +54,7 @@ from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.endpoints import SocketEndpoint, reset_on_close
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
 from raftchaos.proxy.runtime.fault_table import FaultTable
+from raftchaos.proxy.runtime.host_header import HostHeaderRewriter
 from raftchaos.proxy.runtime.listener import HandshakeOverride, ProxyListener, RefusalEstimator, TcpResetCounter
 from raftchaos.proxy.runtime.splice import SplicePoller
 from raftchaos.proxy.runtime.timers import TimerHeap
@@ -116,9 +116,7 @@ class ProxyServer:
         self.tls = UpstreamTls(spec.ca, spec.client_certificate, spec.extra_cas) if https else None
         rewrites_host = https and not spec.certificate  # Clients that speak TLS already use the service's name.
         self._builtin_faults = (
-            [_host_header_rewriter(host if port == _HTTPS_PORT else format_address(host, port))]
-            if rewrites_host
-            else []
+            [HostHeaderRewriter(host if port == _HTTPS_PORT else format_address(host, port))] if rewrites_host else []
         )
         self.faults: list[TrafficFault] = [*self._builtin_faults]
         self.now = shared.clock.boot
@@ -548,8 +546,8 @@ class ProxyServer:
         elif upstream is not None:
             await connect_by_name(protocol_factory, *upstream, tls, self._check_addresses)
         # A transparent proxy connects to the client's original destination.
-        elif client.transport is not None:
-            await connect_transparently(protocol_factory, client.transport.get_extra_info("socket"), self.spec, tls)
+        elif (client_socket := open_socket_of(client.transport)) is not None:
+            await connect_transparently(protocol_factory, client_socket, self.spec, tls)
 
     async def _check_addresses(self, addresses: Sequence[AddrInfoType]) -> None:
         """Raise `PermissionError` if the proxy must not connect to one of the resolved addresses of its upstream."""
@@ -575,11 +573,6 @@ class ProxyServer:
         if self.cluster is None or self.upstream is None:
             return endpoint
         return AddressRewritingLayer(endpoint, self.cluster, self.upstream[0])
-
-
-def _host_header_rewriter(host: str) -> TrafficFault:
-    """Return a fault that sets the `Host` header to the service's name, because clients send the proxy's name."""
-    return HttpModify(HttpModifyParameters(direction="upstream", set_headers={"Host": host}), 0)
 
 
 class _ResetOnConnect(asyncio.Protocol):

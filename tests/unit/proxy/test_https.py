@@ -10,6 +10,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from botocore import auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
 
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.clock import SystemClock
@@ -80,6 +83,48 @@ def test_the_host_header_is_rewritten_to_the_name_of_the_service(tmp_path: Path)
             assert proxy.plane.stats()["pay"].requests == 3
 
     run_in_proxy_loop(check())
+
+
+def keeps_host(folder: Path, target: str, headers: dict[str, str]) -> bool:
+    """Return whether the service gets the client's Host header."""
+    fields = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    responses = []
+
+    async def send() -> None:
+        async with https_proxy(folder) as proxy, asyncio.timeout(30):
+            reader, writer = await asyncio.open_connection(*proxy.listen)
+            writer.write(f"GET {target} HTTP/1.1\r\nHost: proxy.test\r\n{fields}\r\n".encode())
+            responses.append(await reader.readuntil(b" http/1.1"))
+            writer.close()
+
+    run_in_proxy_loop(send())
+    return b"Host: proxy.test" in responses[0]
+
+
+@pytest.mark.parametrize(
+    ("signer", "covers_host"), [("S3SigV4Auth", True), ("S3SigV4QueryAuth", True), ("HmacV1Auth", False)]
+)
+def test_a_host_header_that_botocore_has_signed_is_kept(tmp_path: Path, signer: str, covers_host: bool) -> None:
+    request = AWSRequest("GET", "http://proxy.test/bucket/key", {"Content-Type": "text/plain"})
+    getattr(auth, signer)(Credentials("id", "secret"), "s3", "us-east-1").add_auth(request)
+    assert keeps_host(tmp_path, request.url.removeprefix("http://proxy.test"), dict(request.headers)) is covers_host
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "covers_host"),
+    [
+        ("Authorization", "HMAC-SHA256 Credential=a&SignedHeaders=x-ms-date;host&Signature=b", True),
+        ("Authorization", "HMAC-SHA256 SignedHeaders=x-forwarded-host, Signature=b", False),
+        ("Authorization", "Bearer host", False),
+        ("Signature", 'keyId="a",headers="(request-target) host date",signature="b"', True),
+        ("Signature-Input", 'sig=("@method" "@authority");keyid="a"', True),
+        ("Signature-Input", 'sig=("@method" "@path");keyid="a"', False),
+    ],
+)
+def test_other_signatures_keep_the_host_header_if_they_cover_it(
+    tmp_path: Path, name: str, value: str, covers_host: bool
+) -> None:
+    assert keeps_host(tmp_path, "/", {name: value}) is covers_host
 
 
 def test_http_faults_work_with_an_https_upstream(tmp_path: Path) -> None:
