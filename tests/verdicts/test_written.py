@@ -16,7 +16,7 @@ from tests.support.reasons import assert_reason
 from tests.verdicts.known import HARMLESS, KILL
 from tests.verdicts.oracle import FAILED, INCONCLUSIVE, PASSED
 from tests.verdicts.play import simulate
-from tests.verdicts.services import DOWN, ERRORS, TICK_MS, Clients, Service
+from tests.verdicts.services import DOWN, ERRORS, HANGS, TICK_MS, Clients, Service
 from tests.verdicts.situations import (
     BEFORE,
     CACHE,
@@ -167,3 +167,18 @@ def test_a_passed_ledger_reports_its_writes_if_no_probe_applies_during_the_fault
     truth = simulate(Situation(probes=(Probe(during=("before", "after")),), writes=True, ledger=True))
     assert truth.verdict == PASSED
     assert_reason(truth.explanation, WritesVerified)
+
+
+@pytest.mark.parametrize(
+    ("probe", "step", "verdict"),
+    [
+        (Probe(interval=0.25, timeout=11, hiccup=0), Step(seconds=16), FAILED),
+        (Probe(timeout=10), Step(seconds=15), FAILED),
+        (Probe(timeout=30, below=2000), Step(seconds=15), FAILED),
+        (Probe(timeout=30), Step(seconds=15), INCONCLUSIVE),  # No deadline was missed.
+        (Probe(timeout=10, hiccup=12), Step(seconds=15), INCONCLUSIVE),
+        (Probe(timeout=10, states_interval=True), Step(seconds=15, probability=0.5), INCONCLUSIVE),
+    ],
+)
+def test_a_step_whose_only_check_hangs(probe: Probe, step: Step, verdict: str) -> None:
+    assert simulate(Situation(Service(under=HANGS), probes=(probe,), steps=(step,))).verdict == verdict

@@ -280,7 +280,7 @@ class SteadyStateEvaluator(Evaluator):
 
         A breach that only the faults can explain takes precedence over a confounded one.
         """
-        outcomes = (self._outcome_of_breach(task, fault_window, evidence, breach) for breach in evidence.breaches())
+        outcomes = (self._outcome_of_breach(task, fault_window, evidence, breach) for breach in evidence.breaches(task))
         return min(outcomes, key=lambda outcome: outcome.is_confounded, default=None)
 
     def _outcome_of_breach(

@@ -42,6 +42,7 @@ from raftchaos.core.evaluation.window_stats import (
     Outage,
     WindowStats,
 )
+from raftchaos.core.evaluation.windows import FaultWindow
 from raftchaos.model.probes.base import DEFAULT_ERROR_SHARE
 from raftchaos.model.reasons.observations import (
     AnswersMissing,
@@ -60,6 +61,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
     WrongAnswers,
 )
+from raftchaos.model.state.probe_failures import is_slowness
 from raftchaos.model.state.resolved import ResolvedProbe
 from raftchaos.records.record import MAX_INT64
 
@@ -220,6 +222,10 @@ class Objective:
         outage = self.stats.longest_outage(until_ms)
         if self._is_outage_significant(outage, has_ended=has_ended):
             return OutageTooLong(self._error_count(), outage.estimated_ms)
+        return None
+
+    def blocked_probe_breach(self, window: FaultWindow) -> Observation | None:
+        """Return the evidence that a hanging check kept the probe from making others in a window, or None."""
         return None
 
     def breach_interval(self, until_ms: int) -> tuple[int, int]:
@@ -444,9 +450,13 @@ class PolledObjective(Objective):
         self._last_check_was_regular_failure = False
         self._failures_with_extra_checks = 0
         """The number of failed regular checks that were followed by an extra check."""
+        self._interval_ms = int(1000 * probe.interval_seconds)
+        self._baseline: Sequence[Measurement] = ()
+        self._first_late_check: Measurement | None = None
 
     def set_baseline(self, baseline: Sequence[Measurement]) -> None:
         super().set_baseline(baseline)
+        self._baseline = baseline
         self._baseline_latency_ms = max(
             (measurement.end_ms - measurement.begin_ms for measurement in baseline), default=0
         )
@@ -455,6 +465,7 @@ class PolledObjective(Objective):
         """Record the next measurement, and update the limits that depend on its response time."""
         super().observe(measurement, interval)
         self._all_checks.add_counts(measurement)
+        self._remember_if_late(measurement)
         self._last_check_was_regular_failure = bool(measurement.bad)
         duration_ms = measurement.end_ms - measurement.begin_ms
         self._longest_stall_ms = max(
@@ -467,6 +478,34 @@ class PolledObjective(Objective):
     def observe_partial(self, measurement: Measurement) -> None:
         super().observe_partial(measurement)
         self._all_checks.add_counts(measurement)
+        self._remember_if_late(measurement)
+
+    def _remember_if_late(self, measurement: Measurement) -> None:
+        if self._first_late_check is None and measurement.bad and is_slowness(measurement.failure):
+            self._first_late_check = measurement
+
+    def blocked_probe_breach(self, window: FaultWindow) -> Observation | None:
+        """Return the evidence that a hanging check kept the probe from making others in a window, or None.
+
+        A probe makes no check while one is pending, so the longer a service hangs, the fewer failures there are to
+        count (*coordinated omission*). A check that missed its deadline therefore stands for those that were due while
+        it waited, unless anything suggests that they could have passed: a good check in the window, or failures without
+        a fault. The window's faults must affect all requests all the time.
+        """
+        check = self._first_late_check
+        if check is None or not window.has_ended:
+            return None
+        # A check that began just before the fault is also part of the baseline.
+        earlier_checks = [earlier for earlier in self._baseline if earlier.begin_ms < check.begin_ms]
+        was_healthy = earlier_checks and not any(earlier.bad for earlier in earlier_checks)
+        if not was_healthy or self._all_checks.bad < self._all_checks.total:
+            return None
+        waited_ms = window.active_duration_ms(check.end_ms) - window.active_duration_ms(check.begin_ms)
+        if waited_ms <= max(
+            self.tolerated_outage_ms + _LATENCY_JITTER_MS, _MIN_OUTAGE_MEASUREMENTS * self._interval_ms
+        ):
+            return None
+        return OutageTooLong(WrongAnswers(self._probe_name, self.stats.total, self.stats.bad, check.failure), waited_ms)
 
     def observe_extra(self, measurement: Measurement) -> None:
         self._all_checks.add_counts(measurement)

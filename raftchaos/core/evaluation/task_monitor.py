@@ -173,13 +173,19 @@ class WindowEvidence:
             objective.stats.current_outage(now_ms).measurements for objective in self._objectives
         )
 
-    def breaches(self) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
+    def breaches(self, task: Task) -> Iterator[tuple[Objective, Observation, PulseWindow | None]]:
         """Yield each objective that is certainly breached.
 
         The objective comes with the evidence and, if a pulse view showed the breach, the kind of that view.
         """
+        window = self._window
+        step = task.orchestration.steps[window.step]
+        has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_at_random)
         for objective in [*self._objectives, *self._views]:
-            if breach := objective.breach(self._now_ms, has_ended=self._window.has_ended):
+            breach = objective.breach(self._now_ms, has_ended=window.has_ended)
+            if breach is None and has_constant_faults:
+                breach = objective.blocked_probe_breach(window)
+            if breach:
                 yield objective, breach, self._view_window if objective in self._views else None
 
     def inconclusive_reasons(self) -> Iterator[tuple[Observation, PulseWindow | None]]:

@@ -225,6 +225,12 @@ class ResolvedStep(Record, frozen=True):
         """The sorted names of the raftchaos nodes that can reach the step's pods. Empty if the step targets nodes."""
         return tuple(sorted({pod.node for pod in self.pods}))
 
+    @property
+    def affects_calls_at_random(self) -> bool:
+        """Whether any of the step's faults has a `probability` between 0 and 1."""
+        probabilities = (fault.parameters.get("probability", 1) for fault in self.faults)
+        return any(isinstance(probability, float) and 0 < probability < 1 for probability in probabilities)
+
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Return the step's pods that a node can reach."""
         return tuple(pod for pod in self.pods if pod.node == node)

@@ -84,9 +84,8 @@ def parse_probe_arguments(context: ValidationContext, probe: Mapping[str, Any]) 
 
 def may_hide_scattered_errors(step: ResolvedStep) -> bool:
     """Return whether a step affects calls at random, and is so short that regular checks could miss its errors."""
-    probabilities = (fault.parameters.get("probability", 1) for fault in step.faults)
     is_short = step.duration_seconds < _CONCLUSIVE_CHECKS * _DEFAULT_INTERVAL_SECONDS
-    return is_short and any(isinstance(probability, float) and 0 < probability < 1 for probability in probabilities)
+    return is_short and step.affects_calls_at_random
 
 
 def resolve_probe(

@@ -10,6 +10,7 @@ import pytest
 from raftchaos.core.evaluation.sequential_test import ALPHA
 from raftchaos.core.evaluation.slo import Objective, objectives_for
 from raftchaos.core.evaluation.window_stats import Measurement
+from raftchaos.core.evaluation.windows import FaultWindow
 from raftchaos.model.reasons.observations import (
     AnswersMissing,
     ErrorCount,
@@ -25,6 +26,7 @@ from raftchaos.model.reasons.observations import (
     TooManyErrors,
     WrongAnswers,
 )
+from raftchaos.model.state.probe_failures import ResponseTimeout
 from raftchaos.model.state.resolved import ResolvedProbe
 from tests.support.probe_results import STATUS_503
 from tests.support.reasons import about_seconds
@@ -194,3 +196,32 @@ def test_a_total_outage_breaches_every_objective_once_it_is_clearly_longer_than_
             {"errorShareBelow": error_share}, [(20, 0)] * 300 + [(20, 20)] * outage_seconds, hiccup
         )
         assert bool(objective.breach(1000 * (300 + outage_seconds), has_ended=False)) is broken
+
+
+@pytest.mark.parametrize(
+    ("begin_ms", "baseline_errors", "has_good_check", "is_breach"),
+    [
+        (10_100, 0, False, True),
+        (9_990, 0, False, True),  # The check began just before the fault was recorded as active.
+        (22_000, 0, False, False),  # Most of its wait came after the fault.
+        (10_100, 1, False, False),
+        (10_100, 0, True, False),
+    ],
+)
+def test_a_hanging_check_is_a_breach_unless_others_could_have_passed(
+    begin_ms: int, baseline_errors: int, has_good_check: bool, is_breach: bool
+) -> None:
+    interval = (10_000, 25_000)
+    window = FaultWindow(0, 0, "", (), has_ended=True, is_one_shot=False, intervals=(interval,))
+    objective = probe_objective("", timeout_seconds=10)
+    baseline = [Measurement(1000, 1010, 1, baseline_errors), Measurement(2000, 2010)]
+    hanging_check = Measurement(begin_ms, begin_ms + 10_000, 1, 1, ResponseTimeout(10))
+    if begin_ms < interval[0]:
+        objective.set_baseline([*baseline, hanging_check])
+        objective.observe_partial(hanging_check)
+    else:
+        objective.set_baseline(baseline)
+        objective.observe(hanging_check, interval)
+    if has_good_check:
+        objective.observe(Measurement(21_000, 21_010), interval)
+    assert isinstance(objective.blocked_probe_breach(window), OutageTooLong) is is_breach
