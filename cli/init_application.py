@@ -121,6 +121,11 @@ def read_password(user: str, *, from_stdin: bool = False) -> str:
 
 
 def _print_omissions(selection: Selection) -> None:
+    for request in selection.omitted_destructive:
+        path = request.path.partition("?")[0]  # The query may contain credentials.
+        print_note(
+            f"note: left out {request.method} {path} because it appears destructive; name it with --curl to send it"
+        )
     if selection.omitted_write_count:
         print_note(
             f"note: left out {selection.omitted_write_count} of the recorded requests because they may change data; "

@@ -103,7 +103,11 @@ class _Options:
     help=f"Scan this Application's requests, with its login; default if there are no others: {DEFAULT_APPLICATION}.",
 )
 @click.option("--openapi", metavar="FILE|URL", help="Scan the operations of this OpenAPI or Swagger document.")
-@click.option("--allow-writes", is_flag=True, help="With --openapi: also send POST, PUT and PATCH requests.")
+@click.option(
+    "--allow-writes",
+    is_flag=True,
+    help="With --openapi: also send POST, PUT and PATCH, unless they appear destructive.",
+)
 @click.option(
     "--enqueue",
     metavar="'PRODUCER[ ARGUMENTS]'",

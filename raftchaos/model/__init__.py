@@ -15,6 +15,7 @@ at `loader`.
 - `reasons` and `explanations` represent why a task ended as it did, and `api` has the bodies of the HTTP API.
 - `loader` has the entry points that parse, validate and resolve documents.
 - `redaction` removes secrets from experiments before they are shown, and `request_names` names their requests.
+- `destructive_requests` recognizes the requests that are sent only if the user names them.
 - `builtin_scenarios` has ready-made groups of faults, and `templates` has example documents.
 - `catalog_text` describes faults for users, and `cron` computes when a schedule is due.
 - `load_parameters`, `kubelet_probes`, `notifiers`, `proxy_statistics` and `sse` are small definitions that several

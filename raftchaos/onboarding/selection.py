@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos import limits
+from raftchaos.model.destructive_requests import appears_destructive
 from raftchaos.onboarding.recorded import RecordedRequest, is_login
 
 MAX_SELECTED_REQUESTS: Final = 8
@@ -33,6 +34,8 @@ class Selection(NamedTuple):
     """The number of endpoints that were omitted because their requests may change something."""
     omitted_excess_count: int
     """The number of endpoints that were omitted because of `MAX_SELECTED_REQUESTS`."""
+    omitted_destructive: list[RecordedRequest]
+    """One request for each endpoint that was omitted because it appears destructive."""
 
 
 def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *, with_writes: bool) -> Selection:
@@ -44,7 +47,7 @@ def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *,
     """
     dynamic_requests = [request for request in recording if not _STATIC_PATH.search(urlsplit(request.url).path)]
     if not dynamic_requests:
-        return Selection([], None, 0, 0)
+        return Selection([], None, 0, 0, [])
     origin = origin or _infer_origin(dynamic_requests)
     own_requests = [request for request in dynamic_requests if request.origin == origin]
     login = _find_login(own_requests)
@@ -53,11 +56,16 @@ def select_requests(recording: Sequence[RecordedRequest], origin: str | None, *,
         login_index = own_requests.index(login)
         own_requests = own_requests[login_index:] + own_requests[:login_index]
     by_endpoint: dict[tuple[str, str], RecordedRequest] = {}
+    destructive: dict[tuple[str, str], RecordedRequest] = {}
     for request in filter(_can_be_repeated, own_requests):
-        by_endpoint.setdefault((request.method, _ID_SEGMENT.sub("*", urlsplit(request.url).path)), request)
+        is_destructive = appears_destructive(request.method, request.path, request.headers, request.body)
+        group = destructive if is_destructive else by_endpoint
+        group.setdefault((request.method, _ID_SEGMENT.sub("*", urlsplit(request.url).path)), request)
     allowed = [request for request in by_endpoint.values() if request.is_safe or with_writes]
     selected = allowed[:MAX_SELECTED_REQUESTS]
-    return Selection(selected, login, len(by_endpoint) - len(allowed), len(allowed) - len(selected))
+    return Selection(
+        selected, login, len(by_endpoint) - len(allowed), len(allowed) - len(selected), list(destructive.values())
+    )
 
 
 def _infer_origin(requests: Sequence[RecordedRequest]) -> str:

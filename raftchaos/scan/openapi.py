@@ -21,6 +21,7 @@ import yaml
 
 from raftchaos import limits
 from raftchaos.errors import UsageError
+from raftchaos.model.destructive_requests import appears_destructive, names_destructive_action
 from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY, UNIQUE_NAME, UUID_NAME, SequenceRequest, split_origin
 from raftchaos.model.probes.base import is_loopback_host, is_url
 from raftchaos.model.scan.results import NotReached, NotReachedReason
@@ -42,9 +43,10 @@ _MAX_VALUES: Final = 2_000
 """The number of values and references that are visited for one request. Schemas and YAML aliases can be recursive."""
 _MAX_GENERATED_LENGTH: Final = 100
 """The largest `minItems` or `minLength` that is satisfied."""
+_MAX_LABEL_LENGTH: Final = 1_000
+"""The number of characters that are read of an operation's ID, summary and description."""
 
 _METHODS: Final = ("get", "head", "post", "put", "patch", "delete")
-_LOGOUT_PATH: Final = re.compile(r"(?:log|sign)[-_]?(?:out|off)", re.IGNORECASE)
 _TEMPLATE_VARIABLE: Final = re.compile(r"(?<!\$)\{([^{}]*)\}")
 _UNIQUE: Final = f"${{{UNIQUE_NAME}}}"
 _UNIQUE_LENGTH: Final = 12
@@ -179,27 +181,40 @@ def derive_requests(
     derived = OpenApiRequests([], [])
     for operation in operations:
         name = f"{operation.method} {operation.path}"[:MAX_NAME_LENGTH]
-        reason = _reason_to_skip(operation, allow_writes, len(derived.requests))
-        if reason is None:
-            try:
-                step = _RequestBuilder(document, operation).build(headers)
-                derived.requests.append(DeclaredRequest(name, origin, (step,)))
-            except (_CannotBuildError, RecursionError):
-                reason = NotReachedReason.CANNOT_BUILD
-        if reason is not None:
-            derived.not_reached.append(NotReached(reason, request=name))
+        try:
+            step = _RequestBuilder(document, operation).build(headers)
+        except (_CannotBuildError, RecursionError):
+            step = None
+        reason = _reason_to_skip(operation, step, allow_writes, len(derived.requests))
+        if reason is None and step is not None:
+            derived.requests.append(DeclaredRequest(name, origin, (step,)))
+        else:
+            derived.not_reached.append(NotReached(reason or NotReachedReason.CANNOT_BUILD, request=name))
     return derived
 
 
-def _reason_to_skip(operation: _Operation, allow_writes: bool, request_count: int) -> NotReachedReason | None:
-    # These would succeed only once, and remove the data or the session that the other requests need.
-    if operation.method == "DELETE" or _LOGOUT_PATH.search(operation.path):
+def _reason_to_skip(
+    operation: _Operation, step: SequenceRequest | None, allow_writes: bool, request_count: int
+) -> NotReachedReason | None:
+    if _is_destructive(operation, step):
         return NotReachedReason.NOT_REPEATABLE
     if operation.method not in SAFE_METHODS and not allow_writes:
         return NotReachedReason.WRITES_NOT_ALLOWED
     if request_count >= MAX_REQUESTS:
         return NotReachedReason.TOO_MANY_REQUESTS
     return None
+
+
+def _is_destructive(operation: _Operation, step: SequenceRequest | None) -> bool:
+    """Return whether the documentation of an operation, or a value chosen for its request, appears destructive."""
+    operation_id, summary, description = (
+        text[:_MAX_LABEL_LENGTH] if isinstance(text, str) else ""
+        for text in map(operation.definition.get, ("operationId", "summary", "description"))
+    )
+    # A description begins with its verb. The rest often mentions other operations.
+    if names_destructive_action(operation.method, operation.path, operation_id, summary, *description.split()[:1]):
+        return True
+    return step is not None and appears_destructive(step.method, step.path, step.headers or {}, step.body)
 
 
 class _RequestBuilder:

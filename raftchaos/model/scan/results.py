@@ -264,7 +264,7 @@ class NotReachedReason(StrEnum):
     CANNOT_BUILD = "cannot_build"
     """An OpenAPI document has no usable example of an operation."""
     NOT_REPEATABLE = "not_repeatable"
-    """An operation of an OpenAPI document, such as a DELETE or a logout, works only once."""
+    """An operation of an OpenAPI document is not safe to repeat, because it appears destructive."""
     TOO_MANY_REQUESTS = "too_many_requests"
     """An OpenAPI document has more operations than a scan tries."""
     UNUSED_BY_JOBS = "unused_by_jobs"

@@ -43,7 +43,10 @@ _NOT_REACHED_REASONS: Final = {
     NotReachedReason.SERVICE_DOWN: "the service was down, and could not be restarted",
     NotReachedReason.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     NotReachedReason.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url`",
-    NotReachedReason.NOT_REPEATABLE: "such a request works only once. Make it part of an application's `sequence`",
+    NotReachedReason.NOT_REPEATABLE: (
+        "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or an "
+        "application's `sequence` that creates what it deletes"
+    ),
     NotReachedReason.TOO_MANY_REQUESTS: "there are more requests than a scan tries. Select some with `--url`",
     NotReachedReason.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
     NotReachedReason.NO_EFFECT: "the worker made no call that the fault affects",

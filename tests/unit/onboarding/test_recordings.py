@@ -120,3 +120,17 @@ def test_data_that_curl_only_labels_as_a_form_stays_as_it_is() -> None:
 
 def test_a_malformed_redirect_is_not_followed() -> None:
     assert Page(URL, 302, {"Location": "http://[shop/"}, "", 1).redirect_url is None
+
+
+def test_recorded_requests_that_appear_destructive_are_not_selected() -> None:
+    destructive = [
+        RecordedRequest(URL, "DELETE"),
+        RecordedRequest(f"{URL}?action=clear"),
+        RecordedRequest(URL, "POST", body="token=1&_method=DELETE"),
+        RecordedRequest(f"{URL}/1", "POST", {"X-HTTP-Method-Override": "DELETE"}),
+        RecordedRequest(f"{URL}/graphql", "POST", body='{"query": "mutation { removeItem(id: 1) { id } }"}'),
+    ]
+    harmless = [RecordedRequest(URL), RecordedRequest(URL, "POST", body="note=drop+at+the+door")]
+    selection = select_requests([*destructive, *harmless], None, with_writes=True)
+    assert selection.requests == harmless
+    assert selection.omitted_destructive == destructive

@@ -157,3 +157,33 @@ def test_a_path_parameter_gets_a_value_of_a_wrapped_enumeration() -> None:
     parameter = {"name": "color", "in": "path", "schema": {"allOf": [{"enum": ["red"]}]}}
     (request,) = derive({"/colors/{color}": {"get": {"parameters": [parameter]}}}).requests
     assert request.steps[0].path == "/colors/red"
+
+
+@pytest.mark.parametrize("method", ["get", "post"])
+@pytest.mark.parametrize(
+    ("path", "definition"),
+    [
+        ("/flows/bulk_delete", {}),
+        ("/flows/bulkdelete", {}),
+        ("/flows:batchRemove", {}),
+        ("/db/DROP-ALL", {}),
+        ("/flow_runs/bulk_set_state", {}),
+        ("/flushdb", {}),
+        ("/sign_out", {}),
+        ("/flows", {"operationId": "wipeFlows"}),
+        ("/flows", {"summary": "Permanently erases all flows"}),
+        ("/flows", {"description": "Clears the table."}),
+        ("/flows/{verb}", {"parameters": [{"in": "path", "name": "verb", "schema": {"enum": ["purge", "list"]}}]}),
+        ("/flows", {"parameters": [{"in": "query", "name": "do", "required": True, "example": "reset"}]}),
+        ("/flows", {"requestBody": {"content": {"application/json": {"example": {"action": "destroy"}}}}}),
+    ],
+)
+def test_an_operation_that_appears_destructive_is_not_sent(method: str, path: str, definition: dict[str, Any]) -> None:
+    derived = derive({path: {method: definition}})
+    assert derived.requests == []
+    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.NOT_REPEATABLE]
+
+
+@pytest.mark.parametrize("path", ["/dropdown", "/presets", "/skills", "/models", "/deleted", "/terminals", "/banners"])
+def test_a_word_that_only_resembles_a_destructive_one_is_harmless(path: str) -> None:
+    assert derive({path: {"get": {"description": "Lists what you can delete."}}}).not_reached == []
