@@ -29,7 +29,7 @@ def add_timeout(names: str, setting: str = "") -> str:
         return f"{setting} After a timeout, use a fallback or respond with 503."
     return (
         f"Give calls to {names} a shorter timeout that also covers retries and the wait for a connection. When it "
-        "expires, use a fallback or respond with 503."
+        "expires, discard the connection, and use a fallback or respond with 503."
     )
 
 

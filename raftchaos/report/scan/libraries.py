@@ -2,6 +2,9 @@
 
 Every setting is taken from the library's documentation. A timeout is listed only if the client enforces it: one that
 the server enforces, such as PostgreSQL's `statement_timeout`, does not help when the network hangs.
+
+A timeout abandons a call that may still take effect. Advice that adds one must include whatever keeps the data right,
+in the same field, because a finding shows only one. `tests/system/scan/test_advice.py` runs such advice.
 """
 
 from __future__ import annotations
@@ -31,23 +34,34 @@ class Library(NamedTuple):
     advice: ClientAdvice
 
 
+_REDIS_PY_WATCH: Final = (
+    "That does not cover WATCH: a lost reply to EXEC raises `WatchError`, and `transaction()` applies the change again."
+)
+_IOREDIS_NO_RESEND: Final = (
+    "Also set `maxRetriesPerRequest: 0`, or a command that has timed out is sent again after reconnecting."
+)
+
 _REDIS_LIBRARIES: Final = (
     Library(
         r"redis-py|valkey-py",
         ClientAdvice(
-            timeout="In redis-py, set `socket_timeout` and `socket_connect_timeout`. Each retry waits that long again.",
+            timeout="In redis-py, set `socket_timeout` and `socket_connect_timeout`. Each retry waits that long again "
+            "and can repeat a write, so send writes with `retry=Retry(NoBackoff(), 0)`. " + _REDIS_PY_WATCH,
             reconnect="In redis-py, `health_check_interval` tests idle connections before they are used.",
-            duplicate_write="In redis-py, send it with a client that has `retry=Retry(NoBackoff(), 0)`.",
-            retries="In redis-py, set `retry=Retry(ExponentialBackoff(), 2)`.",
+            duplicate_write="In redis-py, send it with a client that has `retry=Retry(NoBackoff(), 0)`. "
+            + _REDIS_PY_WATCH,
+            retries="In redis-py, set `retry=Retry(ExponentialBackoff(), 2)`, for commands that are safe to repeat.",
         ),
     ),
     Library(
         r"ioredis",
         ClientAdvice(
-            timeout="In ioredis, set `commandTimeout`, and `socketTimeout` to replace a silent connection.",
-            reconnect="In ioredis, set `socketTimeout`, and let `retryStrategy` always return a delay.",
+            timeout="In ioredis, set `commandTimeout`, and `socketTimeout` to replace a silent connection. "
+            + _IOREDIS_NO_RESEND,
+            reconnect="In ioredis, set `socketTimeout`, and let `retryStrategy` always return a delay. "
+            + _IOREDIS_NO_RESEND,
             duplicate_write="In ioredis, set `autoResendUnfulfilledCommands: false`.",
-            retries="In ioredis, lower `maxRetriesPerRequest`, and return growing delays from `retryStrategy`.",
+            retries="In ioredis, set `maxRetriesPerRequest: 0`, and return growing delays from `retryStrategy`.",
         ),
     ),
     Library(
@@ -99,7 +113,9 @@ _POSTGRESQL_LIBRARIES: Final = (
     Library(
         r"node-postgres",
         ClientAdvice(
-            timeout="In node-postgres, set `query_timeout` and `connectionTimeoutMillis`.",
+            timeout="In node-postgres, set `query_timeout` and `connectionTimeoutMillis`. Run each transaction on a "
+            "client from `pool.connect()`, also under an ORM, and call `client.release(true)` after any error. "
+            "Otherwise the ROLLBACK can time out too, and the next request commits half of the failed transaction.",
             reconnect="In node-postgres, use a `Pool`, and call `client.release(true)` after an error.",
             exit="In node-postgres, add an `error` listener to the pool and to each client that you check out.",
         ),
@@ -222,8 +238,9 @@ _PROTOCOLS: Final = {
         _POSTGRESQL_LIBRARIES,
         ClientAdvice(
             timeout="Give each query a deadline in the client, such as the driver's query timeout or a context "
-            "deadline in Go, and close the connection when it expires. `statement_timeout` does not help when the "
-            "network hangs, and libpq's `tcp_user_timeout` and keepalives detect only a dead network.",
+            "deadline in Go, and close the connection when it expires (`client.release(true)` in node-postgres). "
+            "Back in a pool, it could commit half of the failed transaction. `statement_timeout` does not help when "
+            "the network hangs, and libpq's `tcp_user_timeout` and keepalives detect only a dead network.",
             duplicate_write="Use a unique key with `ON CONFLICT DO NOTHING`.",
             batching=_SQL_BATCHING,
         ),

@@ -18,6 +18,7 @@ const database = new Pool({
   connectionString: `postgresql://shop@127.0.0.1:${process.env.POSTGRES_PORT}/postgres`,
   max: 5,
   connectionTimeoutMillis: TIMEOUT_MS,
+  // `database.query` discards its connection after an error. A transaction would need `client.release(true)`.
   query_timeout: TIMEOUT_MS,
   idleTimeoutMillis: TIMEOUT_MS,
 });
