@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts weak-spots scans job-queues provider-sdks test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts weak-spots scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -34,7 +34,6 @@ help:
 	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
 	@echo "make scans        scan three sample shops with planted weaknesses once, and their repaired versions ten times each"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
-	@echo "make provider-sdks test faults with the SDKs of model, payment and storage providers, also those for Node.js"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"
 	@echo "make docs         build the documentation site in build/docs; a broken link is an error"
@@ -129,10 +128,6 @@ scans: $(READY)
 # docs/how-to/job-queues.md has the results. The first run installs the queues into build/applications/cache.
 job-queues: $(READY)
 	$(BIN)/python -m tests.applications.job_queues $(if $(JOBS),--jobs $(JOBS)) $(WORDS)
-
-# `test-system` runs these tests only with the SDKs for Python, because those for Node.js take a minute to install.
-provider-sdks: $(READY)
-	RAFTCHAOS_SDK_LANGUAGES="python node" $(PYTEST) -v --timeout 600 tests/system/faults/test_provider_sdks.py
 
 # tests/support/real_kubernetes/pod_cluster.py describes which Kubernetes cluster these tests use.
 test-pods: $(IMAGE)

@@ -1,7 +1,6 @@
 """Tests of faults as the real SDKs of providers see them, under `raftchaos exec` and with a proxy as their endpoint.
 
-The providers are local stand-ins, which a forward proxy makes reachable under their real host names. The SDKs for
-Node.js take long to install, so only `make provider-sdks` tests them.
+The providers are local stand-ins, which a forward proxy makes reachable under their real host names.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from tests.support.services import provider_sdks
 from tests.support.services.forward_proxy import forward_proxy, serving
 from tests.support.services.provider_sdks.stand_in import TEXT, WORDS, ProviderStandIn
 
-LANGUAGES = os.environ.get("RAFTCHAOS_SDK_LANGUAGES", "python").split()
+LANGUAGES = ("python", "node")
 PROGRAMS = Path(provider_sdks.__file__).parent
 TIMEOUT_SECONDS = 120
 HOSTS = {
