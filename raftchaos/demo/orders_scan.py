@@ -6,15 +6,13 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos.capture.session import Capture
-from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.client import Client
 from raftchaos.core.scan.settings import ScanSettings
 from raftchaos.demo.processes import SHOP_COMMAND
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.scan.results import CheckName
 from raftchaos.report.scan.summary import build_scan_report
-from raftchaos.scan.plan import ScanPlan
+from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
 from raftchaos.scan.sources import parse_url_options
 from raftchaos.scan.workflow import Scan
 from raftchaos.subprocesses.ports import free_port
@@ -33,11 +31,6 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
         payments_address: The true address of the payments service, which the orders service is given.
         on_message: Receives progress messages.
     """
-    try:
-        await _check_capture(peer)
-    except CaptureUnavailable as error:
-        on_message(f"the scan is left out: {error.message}")
-        return None
     port = free_port()
     request = f"POST http://127.0.0.1:{port}/orders"
     plan = ScanPlan(
@@ -49,7 +42,10 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
     scan = Scan(plan)
     try:
         async with Client([peer]) as client:
-            result = await scan.run(client)
+            result = await scan.run(client, on_notice=_require_capture)
+    except _NoCaptureError as error:
+        on_message(f"the scan is left out: {error}")
+        return None
     finally:
         if scan.log_file is not None:
             scan.log_file.unlink()
@@ -57,11 +53,10 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
     return build_scan_report(result, scan.task_id)
 
 
-async def _check_capture(peer: str) -> None:
-    """Start a command that does nothing, and raise `CaptureUnavailable` if its connections cannot be captured.
+class _NoCaptureError(Exception):
+    """The connections of the orders service cannot be captured, and it uses no configured proxy."""
 
-    A scan would find that out only after it has created its task. A task that has just been canceled counts as a
-    possible cause of failures, so the verdict of the demo's first experiment would be inconclusive.
-    """
-    async with Client([peer]) as client, Capture(client) as capture:
-        await capture.start([sys.executable, "-c", "pass"])
+
+def _require_capture(notice: ScanNotice) -> None:
+    if isinstance(notice, CaptureSkipped):
+        raise _NoCaptureError(notice.explanation)

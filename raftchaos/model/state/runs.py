@@ -95,6 +95,8 @@ also read individually outside the fault's own code.
 """
 TOUCHED_COUNTER: Final = "touched"
 """The counter of the requests, processes or resources that a fault affected. Zero means the fault had no effect."""
+TRIAL_FAULTS_COUNTER: Final = "faults_total"
+"""The number of faults that a scan has injected. It is absent if there were none."""
 AWAY_MS_COUNTER: Final = "away_ms"
 """The time for which a one-shot fault made its target unavailable, or the longest such time among several targets."""
 

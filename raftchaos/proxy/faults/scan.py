@@ -23,7 +23,7 @@ from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.proxy.scan import ScanParameters
 from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
 from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
-from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.toxic import FAULTS, ClientInfo, Toxic, TrafficFault
@@ -121,6 +121,8 @@ class Scan(TrafficFault):
     def host(self, prepared: dict[str, HostedFault]) -> None:
         """Replace the trial faults with the result of `prepare`. The caller must then update the proxies."""
         self._reverted += [hosted for fault_id, hosted in self._hosted.items() if fault_id not in prepared]
+        if new_ids := prepared.keys() - self._hosted.keys():
+            self.effect.add(TRIAL_FAULTS_COUNTER, len(new_ids))
         self._hosted = prepared
 
     def complete_exchange(self, sequence: int, max_calls: int, proxies: Mapping[str, ProxySpec]) -> None:

@@ -131,14 +131,12 @@ assert asyncio.run(scan_orders(sys.argv[1], "127.0.0.1:1", print)) is None
 """
 
 
-def test_the_demo_leaves_out_its_scan_without_creating_a_task(laptop: Laptop) -> None:
-    """A canceled scan would make the verdict of the demo's first experiment inconclusive."""
-    task_count = len(laptop.peer.get("/api/v1/tasks")["tasks"])
+def test_the_demo_leaves_out_its_scan(laptop: Laptop) -> None:
     command = [sys.executable, "-c", DEMO_SCAN, f"127.0.0.1:{laptop.peer.api}"]
     result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_SECONDS)
     assert result.returncode == 0, result.stderr
     assert "the scan is left out" in result.stdout
-    assert len(laptop.peer.get("/api/v1/tasks")["tasks"]) == task_count
+    assert "Traceback" not in result.stderr
 
 
 def test_doctor_and_the_peer_say_what_needs_linux(laptop: Laptop) -> None:

@@ -17,9 +17,10 @@ from raftchaos.model.reasons.scan import ScanClientLost
 from raftchaos.model.reasons.steady_state import OtherTasksActive
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.spec.documents import API_VERSION
-from raftchaos.model.state.runs import RunStatus
+from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER, Effect, RunStatus
 from raftchaos.model.state.schedules import Freeze
 from raftchaos.model.state.statuses import TaskStatus, Verdict
+from raftchaos.records.record import pack
 from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import CAPABILITIES, StateMachineDriver, orchestration
 
@@ -138,6 +139,21 @@ def test_only_an_interrupted_scan_may_explain_a_failure_just_after_it(
     cluster.must(commands.SubmitTask("t", orchestration()))
     failed_at_ms = cluster.result("s").ended_ms + 2000
     confounder = find_confounder(cluster.state, cluster.state.tasks["t"], (), failed_at_ms, failed_at_ms + 1000)
+    assert isinstance(confounder, OtherTasksActive) == is_confounder
+
+
+@pytest.mark.parametrize(
+    ("effect", "is_confounder"),
+    [({TOUCHED_COUNTER: 0}, False), ({TOUCHED_COUNTER: 0, TRIAL_FAULTS_COUNTER: 1}, True), ({}, True)],
+)
+def test_a_scan_that_injected_nothing_explains_no_failure(effect: Effect, is_confounder: bool) -> None:
+    cluster = ScanCluster().begin_scan()
+    cluster.must(commands.CancelTask("s"))
+    cluster.settle()
+    cluster.must(commands.SubmitTask("t", orchestration()))
+    scan = cluster.result("s")
+    cluster.state.finished_tasks["s"] = pack(replace(scan, steps=(replace(scan.steps[0], effects=(effect,)),)))
+    confounder = find_confounder(cluster.state, cluster.state.tasks["t"], (), scan.ended_ms + 1, scan.ended_ms + 1000)
     assert isinstance(confounder, OtherTasksActive) == is_confounder
 
 

@@ -15,6 +15,7 @@ from raftchaos.model.scan.results import CheckName, Finding, PassedCheck, ScanRe
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.roles import Role
+from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.report import FORMATS, render_reports
 from raftchaos.report.scan.summary import build_scan_report
@@ -205,3 +206,15 @@ async def test_a_restart_of_the_proxy_process_makes_the_scan_inconclusive(
     assert session.end_error is not None
     assert session.end_error.cause is ScanEndCause.TRACE_LOST
     assert (await client.wait(session.task_id, timeout=30)).verdict is Verdict.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("faults", [[], [HANG]])
+async def test_a_canceled_scan_reports_how_many_faults_it_injected(
+    client: Client, web: str, faults: list[TrialFault]
+) -> None:
+    async with await client.start_scan(["web"], owner="command") as session:
+        assert await get_status(web) == 200
+        await session.exchange(faults)
+    (step,) = (await client.wait(session.task_id, timeout=30)).steps
+    assert {effect[TOUCHED_COUNTER] for effect in step.effects} == {0}
+    assert sum(effect.get(TRIAL_FAULTS_COUNTER, 0) for effect in step.effects) == len(faults)

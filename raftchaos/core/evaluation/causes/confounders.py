@@ -37,7 +37,15 @@ from raftchaos.model.reasons.steady_state import (
     OtherTasksActive,
 )
 from raftchaos.model.state.nodes import NodeIncident
-from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER, Run, RunStatus
+from raftchaos.model.state.runs import (
+    NOT_READY_MS_COUNTER,
+    RESTARTS_COUNTER,
+    TOUCHED_COUNTER,
+    TRIAL_FAULTS_COUNTER,
+    Effect,
+    Run,
+    RunStatus,
+)
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
 from raftchaos.records.record import Count, unpack
@@ -165,9 +173,10 @@ def was_active_between(run: Run, since_ms: int, until_ms: int) -> bool:
 
 
 class _FinishedStepFields(Struct):
-    """The field of a finished step that identifies a scan."""
+    """The fields of a finished step that identify a scan and tell what it did."""
 
     faults: tuple[str, ...]
+    effects: tuple[Effect, ...] = ()
 
 
 class _FinishedTaskFields(Struct, rename="camel"):
@@ -185,6 +194,16 @@ class _FinishedTaskFields(Struct, rename="camel"):
     exploration: Exploration | None = None
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
+
+    @property
+    def is_scan_without_faults(self) -> bool:
+        """Whether the task is a scan that was canceled before its first fault. Missing counters do not prove that."""
+        effects = [effect for step in self.steps if SCAN in step.faults for effect in step.effects]
+        return (
+            self.status is TaskStatus.CANCELLED
+            and bool(effects)
+            and all(effect.get(TOUCHED_COUNTER) == 0 and TRIAL_FAULTS_COUNTER not in effect for effect in effects)
+        )
 
     @property
     def is_completed_scan(self) -> bool:
@@ -212,6 +231,7 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
             continue
         if (
             finished.services
+            and not finished.is_scan_without_faults
             and finished.started_ms <= until_ms
             and (finished.recovering_ms or finished.ended_ms) >= since_ms
         ):
