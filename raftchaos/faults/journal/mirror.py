@@ -41,20 +41,17 @@ class JournalMirror:
         location = f"{directory_id(self._data_dir.parent)} {self._data_dir}"
         return runtime_directory() / f"undo-{hashlib.sha256(location.encode()).hexdigest()[:24]}"
 
-    def enable(self) -> None:
-        """Create the mirror's directory. Call this when a peer starts: no records are mirrored until it exists."""
-        with contextlib.suppress(OSError, HostEnvironmentError):
-            self._directory.mkdir(mode=0o700, exist_ok=True)
-
     def add(self, record: UndoRecord) -> None:
         """Mirror an open record."""
         with contextlib.suppress(OSError, HostEnvironmentError):
+            self._directory.mkdir(mode=0o700, exist_ok=True)
             self._path_for(record.run).write_bytes(MAGIC + encode_open_entry(record))
 
     def remove(self, run: str) -> None:
-        """Remove the record of a reverted run."""
+        """Remove the record of a reverted run, and the directory with the last one."""
         with contextlib.suppress(OSError, HostEnvironmentError):
             self._path_for(run).unlink()
+            self._directory.rmdir()
 
     def open_records(self) -> list[UndoRecord]:
         """Return all mirrored records."""

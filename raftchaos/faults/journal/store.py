@@ -207,10 +207,9 @@ class UndoJournal:
     def recover(self, timeout: float) -> None:
         """Restore the open records of a deleted journal from the mirror, a copy outside the data directory.
 
-        This method also enables the mirror. The caller must not hold the lock: the method takes it, and raises
-        `LockTimeoutError` after waiting `timeout` seconds.
+        The caller must not hold the lock: the method takes it, and raises `LockTimeoutError` after waiting `timeout`
+        seconds.
         """
-        self._mirror.enable()
         if not self._mirror.open_records():
             return
         with self.lock(timeout):
