@@ -12,6 +12,7 @@ Modules defer slow imports to the functions that need them, because imports take
 - `runner` submits experiments, waits for them, and cancels them when the command is interrupted.
 - `captured_command` runs the program of `raftchaos exec` in the foreground.
 - `local_peer` starts a peer in the background for a user who has no cluster.
+- `project` finds the peer of the current project.
 - `error_text` formats errors, and `hints` suggests what to correct when an experiment was inconclusive.
 
 The files are in `cli/` at the top of the repository, where they are easy to find. The symbolic link `raftchaos/cli`
@@ -25,6 +26,8 @@ EXIT_INTERRUPTED = 130
 """The exit code after Ctrl-C. Shells report it as 128 + SIGINT."""
 _EXIT_UNUSABLE_MACHINE = 5
 """The exit code of `HostEnvironmentError`."""
+AUTO_PEER = "auto"
+"""The value of `--peer` if the user has named none. `contexts.credentials_for` turns it into addresses."""
 PEER_VARIABLE = "RAFTCHAOS_PEER"
 """The environment variable that provides the default of `--peer`."""
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API
+from raftchaos.cli import AUTO_PEER
 from raftchaos.errors import NotFound, RaftchaosError, UsageError
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Cal
                 return await fetch_names(client)
 
         try:
-            names = call_peer(context.params.get("peers") or DEFAULT_API, request, warn_if_stale=False)
+            names = call_peer(context.params.get("peers") or AUTO_PEER, request, warn_if_stale=False)
         except (RaftchaosError, TimeoutError, OSError):
             return []
         return [name for name in names if name.startswith(incomplete)]

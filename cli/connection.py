@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli import PEER_VARIABLE
+from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.views.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
 from raftchaos.errors import START_A_PEER, RaftchaosError
 from raftchaos.hints import Hint, InspectWith, RunCommand
@@ -55,7 +55,11 @@ def call_peer(
 
     peer_addresses, credentials = credentials_for(peers, allow_fallback=allow_fallback)
     context = click.get_current_context(silent=True)
-    if context is not None and peers != (os.environ.get(PEER_VARIABLE) or DEFAULT_API):
+    if (
+        context is not None
+        and peers != (os.environ.get(PEER_VARIABLE) or AUTO_PEER)
+        and not _is_implied(context, peers)
+    ):
         # Remember a non-default `--peer`, so that the commands suggested in hints can include it.
         context.meta[PEERS_META_KEY] = peers
 
@@ -76,6 +80,11 @@ def call_peer(
         if context is not None:
             error.hint = _hint_in_context(error, context, peers)
         raise
+
+
+def _is_implied(context: click.Context, peers: str) -> bool:
+    """Return whether the command has arrived at the default address by itself, as the next command will."""
+    return peers == DEFAULT_API and context.params.get("peers") == AUTO_PEER
 
 
 def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:

@@ -15,7 +15,7 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from raftchaos.address import DEFAULT_API, HTTP_PREFIX, parse_peers
-from raftchaos.cli import PEER_VARIABLE
+from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
 from raftchaos.files import absolute_path, write_atomically
 
@@ -84,6 +84,18 @@ def require_addresses(peers: str) -> list[str]:
     return parsed
 
 
+def _local_address() -> str:
+    """Return the address of the user's running peer. Among several, that of the current project is preferred."""
+    from raftchaos.identity.unix_socket import choose_peer, local_peers
+
+    peers = local_peers()
+    if len(peers) > 1:
+        from raftchaos.cli.project import running_project_peer
+
+        return running_project_peer() or choose_peer(peers)
+    return choose_peer(peers)
+
+
 def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
     """Return the addresses to call and the credentials to use, given the value of `--peer`.
 
@@ -93,10 +105,13 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     2. A login that contains one of the addresses in `--peer`. The login determines which cluster the user means, even
        if another cluster now uses that address.
     3. The identity of the local OS user, if a peer runs on this machine. The returned credentials are then None.
-    4. The most recent login, if `--peer` has its default value and `allow_fallback` is true. The addresses of that
-       login are returned instead of the default address.
+    4. The most recent login, if `--peer` was not given, no peer runs at the default address, and `allow_fallback` is
+       true. The addresses of that login are returned.
+
+    Without `--peer` and without such a login, the address is that of the user's running peer, wherever it listens.
 
     Raises:
+        UsageError: The user runs several peers, and it is unclear which one is meant.
         Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
             mean the local cluster, and the login may be for another one.
     """
@@ -104,10 +119,15 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     from raftchaos.identity.private_files import check_private_file
     from raftchaos.identity.unix_socket import find_socket, was_killed
 
-    peers = require_addresses(peer_option)
-    may_fall_back = allow_fallback and peer_option == DEFAULT_API
+    may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
+    if peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER:
+        peers = require_addresses(peer_option)
+    elif may_fall_back and logins and not token:
+        peers = [DEFAULT_API]
+    else:
+        peers = [_local_address()]
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
         has_ca_fingerprint = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.

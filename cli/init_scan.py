@@ -19,6 +19,7 @@ from raftchaos.cli.local_peer import project_secret_dir
 from raftchaos.cli.scan_run import DEFAULT_APPLICATION, print_scan_notes, run_scan
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.config import load_settings
+from raftchaos.identity.unix_socket import local_peers
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.scan.results import ScanResult
 from raftchaos.model.spec.application import ApplicationSpec
@@ -74,7 +75,7 @@ def scan_and_save(spec: ApplicationSpec, file: Path, project_files: Sequence[Pat
         commands = _commands(file, options)
         data = {
             "files": [str(path) for path in (*project_files, *experiments)],
-            "commands": list(commands) if experiments else [commands.scan],
+            "commands": list(filter(None, commands)) if experiments else [commands.scan],
             "scan": report,
         }
         show(options.output, data, *scan_parts(report), escape(_next_steps(experiments, commands)))
@@ -103,6 +104,8 @@ def scan_command(application_file: Path, arguments: Sequence[str] = ()) -> str:
 class _Commands(NamedTuple):
     """The command lines that are suggested after the scan."""
 
+    start_peer: str
+    """Empty if `start_service` finds or starts the peer."""
     start_service: str
     run_experiments: str
     scan: str
@@ -113,13 +116,19 @@ def _commands(file: Path, options: ScanOptions) -> _Commands:
     if click.get_current_context().get_parameter_source("peers") is click.core.ParameterSource.COMMANDLINE:
         peer_option = ["--peer", options.peers]
     exec_options = list(peer_option)
+    start_peer = ""
     if not peer_option and file != DEFAULT_APPLICATION:  # `exec` finds only the peer of the default folder by itself.
-        exec_options = ["--peer", load_settings(file.with_name("peer.yaml")).listen]
+        config = file.with_name("peer.yaml")
+        settings = load_settings(config)
+        exec_options = ["--peer", settings.listen]
+        if not any(peer.address == settings.listen and not peer.is_temporary for peer in local_peers()):
+            start_peer = shlex.join(["raftchaos", "peer", "--config", str(config)])
     scan_options = list(peer_option)
     for host in options.hosts:
         exec_options += ["--allow-host", host]
         scan_options += ["--allow-host", host]
     return _Commands(
+        start_peer,
         shlex.join(["raftchaos", "exec", *exec_options, "--", *options.program]),
         shlex.join(["raftchaos", "run", str(file.parent), *peer_option]),
         scan_command(file, [*scan_options, "--", *options.program]),
@@ -129,11 +138,13 @@ def _commands(file: Path, options: ScanOptions) -> _Commands:
 def _next_steps(experiments: Sequence[Path], commands: _Commands) -> str:
     lines = ["", "There is no finding, so no experiment was saved."]
     if experiments:
+        peer_step = ["They need this peer, in a terminal of its own:", f"  {commands.start_peer}"]
         lines = [
             "",
             "Each finding has an experiment, which fails until the weakness is fixed:",
             *(f"  {file}" for file in experiments),
             "",
+            *(peer_step if commands.start_peer else ()),
             "To run them, start the service in a terminal of its own, and use it once:",
             f"  {commands.start_service}",
             "Then:",

@@ -1,9 +1,11 @@
 """The local peer (a raftchaos server) that commands start in the background for a user who has no cluster.
 
-The peer is started only if none is running and the user did not pass `--peer`. It outlives the command, because the
-user's service is connected to the peer's proxies. Until the user has been told about it, the peer is *provisional*: it
-stops if the command fails, is interrupted or is killed. Other commands may have begun to use it by then, so it waits
-for them to end: each one holds a shared lock (`_open_usage_lock`), and stopping takes the exclusive lock.
+The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
+stops by itself when no command uses it (see `raftchaos.identity.usage_lock`). A scan leaves it at that. `run` and
+`exec` make it permanent once it is ready, because the user's service stays connected to its proxies.
+
+A scan whose usual address is taken by someone else starts a *scratch* peer: a temporary one with free ports and a data
+directory that is deleted afterward.
 
 The peer's settings may come from someone else's files, which the user may not have reviewed. As a precaution, the peer
 is started only if it listens on loopback addresses alone, has only settings that are known to be safe, and is not part
@@ -13,6 +15,7 @@ of a cluster. Its data directory belongs to its project (see `raftchaos.config.p
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import fcntl
 import importlib
 import os
@@ -21,16 +24,30 @@ import shlex
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from subprocess import PIPE, TimeoutExpired
+from subprocess import TimeoutExpired
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
+from raftchaos.address import DEFAULT_API, HTTP_PREFIX, is_loopback, parse_address, parse_port_range
+from raftchaos.cli import AUTO_PEER
+from raftchaos.cli.project import find_config
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
 from raftchaos.hints import RunCommand
+from raftchaos.identity.unix_socket import (
+    choose_peer,
+    find_peer_pid,
+    find_socket,
+    local_peers,
+    remove_stale_socket,
+    runtime_directory,
+    server_socket_path,
+    usage_lock_path,
+    was_killed,
+)
+from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.subprocesses import spawn
 
 if TYPE_CHECKING:
@@ -62,77 +79,165 @@ def ensure_peer(peers: str, files: Sequence[Path], *, no_start_reason: str = "",
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
     """
-    with provisional_peer(peers, files, no_start_reason=no_start_reason, for_capture=for_capture) as addresses:
-        return addresses
+    if _names_cluster(peers):
+        return peers
+    plan = _PeerPlan.read(files)
+    with _startup_lock():
+        if plan.config is None and (address := _permanent_peer(include_projects=True)):
+            return address
+        if not no_start_reason and (usage_lock := _use_temporary_peer(plan.settings.listen)):
+            click.get_current_context().call_on_close(usage_lock.close)
+        if _is_listening(plan.settings.listen):
+            _check_running_peer(plan)
+            if no_start_reason and usage_lock_path(server_socket_path(plan.settings.listen)).exists():
+                raise Unreachable(
+                    f"only the peer of a scan is running, and {no_start_reason}",
+                    hint=f"start one after the scan: {plan.start_command}",
+                )
+        else:
+            _check_may_start(plan, no_start_reason)
+            with _started_peer(plan, for_run=True) as (process, usage_lock):
+                usage_lock.make_permanent()
+                _announce(plan.settings, process.pid, for_capture)
+    return plan.settings.listen
 
 
 @contextlib.contextmanager
-def provisional_peer(
-    peers: str, files: Sequence[Path], *, no_start_reason: str = "", for_scan: bool = False, for_capture: bool = False
-) -> Iterator[str]:
-    """Yield what `ensure_peer` returns. A peer that this starts keeps running only if the block ends without an error.
+def temporary_peer(peers: str, files: Sequence[Path], *, needs_proxies: bool) -> Iterator[str]:
+    """Yield the API addresses to call, like `ensure_peer`. A peer that this starts stops after its last user.
 
     Args:
-        for_scan: Whether a scan follows rather than an experiment. This decides what is loaded while the peer starts.
+        needs_proxies: Whether the caller relies on proxies that already exist. If not, it keeps away from the peers of
+            other projects, into whose proxies a scan would inject faults.
     """
+    if _names_cluster(peers):
+        yield peers
+        return
+    plan = _PeerPlan.read(files)
     with contextlib.ExitStack() as stack:
+        with _startup_lock():
+            address = _permanent_peer(include_projects=needs_proxies) if plan.config is None else None
+            address = address or _use_or_start_peer(plan, stack)
+        yield address
 
-        def start_peer(settings: PeerSettings, config: Path | None) -> None:
-            stack.enter_context(_started_peer(settings, config, for_scan, for_capture))
 
-        yield _find_or_start_peer(peers, files, no_start_reason, start_peer)
+def has_stopped_peer(peers: str) -> bool:
+    """Return whether the user runs no peer and names no cluster, but has the data of an earlier local peer."""
+    return not _names_cluster(peers) and not local_peers() and (_PeerPlan.read(()).settings.data_dir / "raft").exists()
 
 
 def project_secret_dir(files: Sequence[Path]) -> Path:
     """Return the directory in which the local peer of the project with these files has its secrets."""
-    from raftchaos.config import load_settings
-
-    return load_settings(_find_config(files)).secret_dir
+    return _PeerPlan.read(files).settings.secret_dir
 
 
-def _find_or_start_peer(
-    peers: str, files: Sequence[Path], no_start_reason: str, start_peer: Callable[[PeerSettings, Path | None], None]
-) -> str:
-    peers_given = click.get_current_context().get_parameter_source("peers") is not click.core.ParameterSource.DEFAULT
-    if peers_given or _has_cluster_credentials():
-        return peers
-    from raftchaos.config import peer_settings, read_config
-    from raftchaos.files import is_locked
-    from raftchaos.identity.unix_socket import find_peer_pid, find_socket, was_killed
+@dataclasses.dataclass(frozen=True)
+class _PeerPlan:
+    """The peer that a command would start."""
 
-    config = _find_config(files)
-    config_values = read_config(config) if config is not None else {}
-    settings = peer_settings({}, config_values, config)
-    config_option = "" if config is None else f" --config {shlex.quote(str(config))}"
-    start_command = f"`raftchaos peer{config_option}`"
-    with _startup_lock():
-        # This waits for a provisional peer that is stopping, which must not be mistaken for a running one.
-        usage_lock = _open_usage_lock(settings.listen)
-        fcntl.flock(usage_lock, fcntl.LOCK_SH)
-        if _is_listening(settings.listen):
-            click.get_current_context().call_on_close(lambda: os.close(usage_lock))
-            # A peer locks its data directory. If the configured directory is unlocked, a different peer is listening.
-            if config is not None and find_socket(settings.listen) and not is_locked(settings.data_dir / "lock"):
-                raise Conflict(
-                    f"the peer at {settings.listen} does not match {config}: it belongs to another project, "
-                    "or was started with another --name or --data-dir",
-                    hint=f"use it anyway with --peer {settings.listen}, write other ports for listen and "
-                    f"raft-listen into {config}, or stop it: `kill {find_peer_pid(settings.listen) or 'PID'}`",
-                )
-            if config is not None and find_socket(settings.listen):
-                _check_proxies(settings, config)
-            return settings.listen
-        os.close(usage_lock)
-        if was_killed(settings.listen):
-            raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {start_command}")
-        if no_start_reason:
-            raise Unreachable(f"no peer is running, and {no_start_reason}", hint=f"start one: {start_command}")
-        if reason := manual_start_reason(settings, config_values):
-            raise Refused(
-                f"no peer is running, and {settings.name} {reason}", hint=f"start it yourself: {start_command}"
-            )
-        start_peer(settings, config)
-    return settings.listen
+    settings: PeerSettings
+    config: Path | None
+    config_values: Mapping[str, Any]
+    is_scratch: bool = False
+
+    @classmethod
+    def read(cls, files: Sequence[Path]) -> _PeerPlan:
+        from raftchaos.config import peer_settings, read_config
+
+        config = find_config(files)
+        config_values = read_config(config) if config is not None else {}
+        return cls(peer_settings({}, config_values, config), config, config_values)
+
+    def as_scratch(self) -> _PeerPlan:
+        from raftchaos.subprocesses.ports import free_ports
+
+        listen, raft_listen = (f"127.0.0.1:{port}" for port in free_ports(2))
+        settings = dataclasses.replace(self.settings, listen=listen, raft_listen=raft_listen)
+        return dataclasses.replace(self, settings=settings, is_scratch=True)
+
+    @property
+    def arguments(self) -> list[str]:
+        arguments = ["peer"] if self.config is None else ["peer", "--config", str(self.config)]
+        if self.is_scratch:
+            arguments += ["--scratch", "--listen", self.settings.listen, "--raft-listen", self.settings.raft_listen]
+        return arguments
+
+    @property
+    def start_command(self) -> str:
+        return f"`raftchaos {shlex.join(self.arguments)}`"
+
+    def is_running(self) -> bool:
+        """Return whether this very peer is running, which it shows by locking its data directory."""
+        from raftchaos.files import is_locked
+
+        return is_locked(self.settings.data_dir / "lock")
+
+
+def _permanent_peer(*, include_projects: bool) -> str | None:
+    """Return the address of the running peer for a command outside of a project. Raises `UsageError` if ambiguous."""
+    peers = [
+        peer for peer in local_peers() if not peer.is_temporary and (include_projects or not peer.belongs_to_project)
+    ]
+    return choose_peer(peers) if peers else None
+
+
+def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
+    """Return the address of the project's running peer, or of a new temporary one. It runs until `stack` closes."""
+    with contextlib.ExitStack() as usage:
+        if usage_lock := _use_temporary_peer(plan.settings.listen):
+            usage.callback(usage_lock.close)
+        is_address_taken = _is_listening(plan.settings.listen)
+        if is_address_taken and plan.config is not None and plan.is_running():
+            _check_running_peer(plan)
+            stack.enter_context(usage.pop_all())
+            return plan.settings.listen
+    _check_may_start(plan)
+    if is_address_taken or plan.is_running():  # It may run in another network namespace.
+        plan = plan.as_scratch()
+    stack.enter_context(_started_peer(plan, for_run=False))
+    return plan.settings.listen
+
+
+def _use_temporary_peer(listen: str) -> UsageLock | None:
+    """Become a user of the temporary peer at this address, if there is one. If it is stopping, wait for its exit."""
+    from raftchaos.limits import SHUTDOWN_TIMEOUT
+
+    usage_lock = UsageLock.open(usage_lock_path(server_socket_path(listen)))
+    deadline = time.monotonic() + SHUTDOWN_TIMEOUT
+    while usage_lock is not None and not usage_lock.try_share():
+        if time.monotonic() > deadline:
+            usage_lock.close()
+            raise Unreachable(f"the peer at {listen} did not stop within {SHUTDOWN_TIMEOUT} s", hint="try again")
+        time.sleep(_POLL_INTERVAL_SECONDS)
+    return usage_lock
+
+
+def _check_may_start(plan: _PeerPlan, no_start_reason: str = "") -> None:
+    """Raise an error if only the user may start this peer."""
+    settings = plan.settings
+    if was_killed(settings.listen):
+        raise Unreachable(f"your peer at {settings.listen} was killed", hint=f"start it again: {plan.start_command}")
+    if no_start_reason:
+        raise Unreachable(f"no peer is running, and {no_start_reason}", hint=f"start one: {plan.start_command}")
+    if reason := manual_start_reason(settings, plan.config_values):
+        raise Refused(
+            f"no peer is running, and {settings.name} {reason}", hint=f"start it yourself: {plan.start_command}"
+        )
+
+
+def _check_running_peer(plan: _PeerPlan) -> None:
+    """Raise `Conflict` if the user's peer at the project's address does not match the project."""
+    listen = plan.settings.listen
+    if plan.config is None or not find_socket(listen):
+        return
+    if not plan.is_running():
+        raise Conflict(
+            f"the peer at {listen} does not match {plan.config}: it belongs to another project, "
+            "or was started with another --name or --data-dir",
+            hint=f"use it anyway with --peer {listen}, write other ports for listen and "
+            f"raft-listen into {plan.config}, or stop it: `kill {find_peer_pid(listen) or 'PID'}`",
+        )
+    _check_proxies(plan.settings, plan.config)
 
 
 def _check_proxies(settings: PeerSettings, config: Path) -> None:
@@ -142,7 +247,6 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
     Additional proxies are accepted, because they may have been added after the peer started.
     """
     from raftchaos.cli.connection import call_peer
-    from raftchaos.identity.unix_socket import find_peer_pid
 
     running_proxies = call_peer(settings.listen, lambda client: client.proxies())
     # A configured port of 0 matches any port, so each running proxy is listed twice: with its real port and with 0.
@@ -162,36 +266,17 @@ def _check_proxies(settings: PeerSettings, config: Path) -> None:
         )
 
 
-def _has_cluster_credentials() -> bool:
-    """Return whether a token or a stored login identifies a cluster."""
+def _names_cluster(peers: str) -> bool:
+    """Return whether `--peer`, a token or a stored login identifies a cluster."""
     from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
 
-    return bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
-
-
-def _find_config(files: Sequence[Path]) -> Path | None:
-    """Return the `peer.yaml` that `raftchaos init` wrote, or None if there is none.
-
-    The search covers the folder of the first experiment, the folders just above it, and `./chaos`. A file that other
-    users could replace is ignored.
-    """
-    folders = [Path("chaos").absolute()]
-    if files:
-        first_path = files[0].absolute()
-        folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], *folders]
-    candidates = (folder / "peer.yaml" for folder in folders)
-    config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
-    current_folder = Path.cwd()
-    return (
-        config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config
-    )
+    return peers.removeprefix(HTTP_PREFIX) != AUTO_PEER or bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
 
 
 @contextlib.contextmanager
 def _startup_lock() -> Iterator[None]:
     """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
     from raftchaos.files import open_lock
-    from raftchaos.identity.unix_socket import runtime_directory
 
     lock = open_lock(runtime_directory() / "starting")
     try:
@@ -199,33 +284,6 @@ def _startup_lock() -> Iterator[None]:
         yield
     finally:
         os.close(lock)
-
-
-def _open_usage_lock(listen: str) -> int:
-    """Open the lock file of the commands that use the peer at this address, other than the one that started it."""
-    from raftchaos.files import open_lock
-    from raftchaos.identity.unix_socket import runtime_directory
-
-    return open_lock(runtime_directory() / f"using-{parse_address(listen)[1]}")
-
-
-def wait_until_unused(listen: str) -> None:
-    """Wait until no command uses the peer at this address. New commands then wait until this process has exited."""
-    fcntl.flock(_open_usage_lock(listen), fcntl.LOCK_EX)
-
-
-def _stop_if_unused(process: spawn.Process, listen: str) -> None:
-    """Stop a provisional peer and wait for its exit. If other commands are using it, it stops by itself after them."""
-    from raftchaos.subprocesses.local_peer import STOP_TIMEOUT
-
-    usage_lock = _open_usage_lock(listen)
-    try:
-        with contextlib.suppress(BlockingIOError, TimeoutExpired):
-            fcntl.flock(usage_lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            process.terminate()
-            process.wait(STOP_TIMEOUT)  # Otherwise the next command would find the peer's ports in use.
-    finally:
-        os.close(usage_lock)
 
 
 def _is_listening(listen: str) -> bool:
@@ -269,62 +327,77 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
 
 
 @contextlib.contextmanager
-def _started_peer(settings: PeerSettings, config: Path | None, for_scan: bool, for_capture: bool) -> Iterator[None]:
-    """Start the peer and wait until it is ready. If the block succeeds, keep the peer and print how to stop it.
+def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Process, UsageLock]]:
+    """Start a temporary peer, wait until it is ready, and be its user during the block.
+
+    Args:
+        for_run: Whether an experiment follows rather than a scan. This decides what is loaded while the peer starts.
 
     Raises:
         HostEnvironmentError: The peer did not start. The message quotes its log.
     """
     from raftchaos.subprocesses.local_peer import READY_TIMEOUT, responds_ok
 
-    arguments = ["-m", "raftchaos.cli.main", "peer", "--provisional"]
-    if not for_scan:
+    settings = plan.settings
+    arguments = ["-m", "raftchaos.cli.main", *plan.arguments, "--temporary"]
+    if for_run:
         arguments.append("--for-run")
-    if config is not None:
-        arguments += ["--config", str(config)]
-    log_path = settings.data_dir / "peer.log"
+    log_path = settings.data_dir / ("scratch-peer.log" if plan.is_scratch else "peer.log")
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with log_path.open("wb") as log:
+    log_path.unlink(missing_ok=True)  # Another scratch peer may still write to it.
+    remove_stale_socket(settings.listen)
+    usage_lock = UsageLock.create(usage_lock_path(server_socket_path(settings.listen)))
+    with log_path.open("wb") as log, usage_lock.path.open("rb") as lock_file:
         process = spawn.start(
             spawn.python_command(*arguments),
             spawn.inherited_environment(),
-            stdin=PIPE,
-            bufsize=0,
+            stdin=lock_file,
             stdout=log,
             stderr=log,
             start_new_session=True,
             cwd=Path.cwd(),
         )
-    assert process.stdin is not None
     try:
         # These imports are slow and are needed as soon as the peer is ready, so they overlap with its startup.
         importlib.import_module("raftchaos.cli.runner")
-        importlib.import_module("raftchaos.scan.workflow" if for_scan else "raftchaos.client")
+        importlib.import_module("raftchaos.client" if for_run else "raftchaos.scan.workflow")
 
         deadline = time.monotonic() + READY_TIMEOUT
         while not responds_ok(settings.listen, "/readyz"):
             if process.poll() is not None or time.monotonic() > deadline:
+                process.terminate()
                 raise _startup_error(settings.name, log_path)
             time.sleep(_POLL_INTERVAL_SECONDS)
-        yield
-        with contextlib.suppress(BrokenPipeError):  # The peer was stopped meanwhile.
-            process.stdin.write(b"keep")
-    # This includes Ctrl-C. The user has not been told about the peer yet, so it must not be left running.
-    except BaseException:
-        _stop_if_unused(process, settings.listen)
-        raise
+        yield process, usage_lock
     finally:
-        process.stdin.close()
-    if process.poll() is not None:
-        return
+        _leave_peer(process, usage_lock)
+
+
+def _leave_peer(process: spawn.Process, usage_lock: UsageLock) -> None:
+    """Release the lock. If that ends the peer, wait for its exit, so that its ports are free afterward."""
+    from raftchaos.subprocesses.local_peer import STOP_TIMEOUT
+
+    with contextlib.closing(usage_lock):
+        is_last_user = not usage_lock.is_permanent and usage_lock.try_exclude()
+    if is_last_user:
+        try:
+            process.wait(STOP_TIMEOUT)
+        except TimeoutExpired:
+            print(f"note: the peer (process {process.pid}) stops when its tasks have ended", file=sys.stderr)
+
+
+def _announce(settings: PeerSettings, pid: int, for_capture: bool) -> None:
+    """Tell the user about a peer that keeps running, and how to stop it."""
     announced_proxies = () if for_capture else settings.proxies
     proxy_list = ", ".join(f"{name} is at {listen}" for name, listen, *_ in announced_proxies)
     detail = f": {proxy_list}" if proxy_list else ""
-    message = f"started a peer in the background{detail}. It keeps running; to end it: kill {process.pid}"
+    message = f"started a peer in the background{detail}. It keeps running; to end it: kill {pid}"
     if proxy_list:
         message += "\nthe proxies stop with it, so first point your service back at its dependencies"
     if settings.listen != DEFAULT_API:
-        message += f"\nother commands, such as `raftchaos halt`, find it with --peer {settings.listen}"
+        message += (
+            f"\nif you run several peers, commands such as `raftchaos halt` find it with --peer {settings.listen}"
+        )
     with contextlib.suppress(OSError):
         print(message, file=sys.stderr, flush=True)
 

@@ -9,8 +9,8 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from raftchaos.address import DEFAULT_API, HTTP_PREFIX
-from raftchaos.cli import PEER_VARIABLE
+from raftchaos.address import HTTP_PREFIX
+from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.errors import UsageError
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
@@ -118,11 +118,10 @@ def peer_option(function: F) -> F:
         "peers",
         metavar="HOST:PORT[,…]",
         envvar=PEER_VARIABLE,
-        default=DEFAULT_API,
-        show_default=True,
+        default=AUTO_PEER,
         show_envvar=True,
         callback=apply_insecure,
-        help="API addresses of peers, tried in order.",
+        help="API addresses of peers, tried in order; default: your peer on this machine.",
     )(insecure_option(function))
 
 

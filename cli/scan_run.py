@@ -56,16 +56,16 @@ start_timeout_option = click.option(
 def run_scan(
     plan: ScanPlan, peers: str, show_partial_result: Callable[[Scan, ScanResult], object]
 ) -> tuple[Scan, ScanResult | None]:
-    """Run a scan with live progress, starting a peer if necessary. The result is None after a dry run.
+    """Run a scan with live progress, on a temporary peer if necessary. The result is None after a dry run.
 
     Args:
         peers: The value of `--peer`.
         show_partial_result: Prints the findings so far if the user interrupts the scan.
     """
-    from raftchaos.cli.local_peer import provisional_peer
+    from raftchaos.cli.local_peer import temporary_peer
 
     project_files = [] if plan.application is None else [plan.application.file]
-    with provisional_peer(peers, project_files, for_scan=True, for_capture=bool(plan.command)) as addresses:
+    with temporary_peer(peers, project_files, needs_proxies=bool(plan.proxies) or not plan.command) as addresses:
         from raftchaos.scan.workflow import Scan
 
         scan = Scan(plan)

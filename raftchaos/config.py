@@ -118,6 +118,11 @@ class PeerSettings:
         return self.secrets or self.data_dir / "secrets"
 
     @property
+    def belongs_to_project(self) -> bool:
+        """Whether the data directory is that of a project (see `default_data_dir`)."""
+        return self.data_dir.name.startswith(f"{self.name}@")
+
+    @property
     def own_ports(self) -> frozenset[int]:
         """The ports on which the peer listens. It never connects to these ports on behalf of an API caller."""
         addresses = (self.listen, self.raft_listen, self.toxiproxy_listen)

@@ -14,13 +14,14 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, HTTP_PREFIX
+from raftchaos.address import HTTP_PREFIX
+from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.output import colorize, escape, show, table
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
-from raftchaos.identity.unix_socket import find_socket
+from raftchaos.identity.unix_socket import find_socket, local_peers
 
 if TYPE_CHECKING:
     from raftchaos.onboarding.preflight import Check
@@ -60,12 +61,13 @@ def command(config: Path | None, peers: str, output: str) -> int:
         settings = peer_settings({"data-dir": "."}, config_values)
         disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
         data_dir_exists = False
-    peers_given = peers != DEFAULT_API
+    peers_given = peers.removeprefix(HTTP_PREFIX) != AUTO_PEER
     start_command = (
         "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     )
     scheme = HTTP_PREFIX if settings.insecure or peers.startswith(HTTP_PREFIX) else ""
-    addresses = require_addresses(peers) if peers_given else [settings.listen]
+    running_addresses = [peer.address for peer in local_peers()] if config is None else []
+    addresses = require_addresses(peers) if peers_given else running_addresses or [settings.listen]
     peer_addresses = [scheme + address for address in addresses]
     peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
     peer_is_running = find_socket(settings.listen) is not None

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import click
 
+from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
-from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.errors import Unreachable
 from raftchaos.hints import RunCommand
 
@@ -28,6 +29,9 @@ def command(reason: str, peers: str, output: str) -> None:
     Example:
       raftchaos halt --reason "customers complain"
     """
+    from raftchaos.identity.unix_socket import local_peers
+
+    addresses = [peer.address for peer in local_peers()] if peers == AUTO_PEER else []
     try:
         response = call_peer(peers, lambda client: client.halt(reason))
     except Unreachable as error:
@@ -43,3 +47,5 @@ def command(reason: str, peers: str, output: str) -> None:
     )
     headline = "halted: every fault is reverted, and nothing starts until `raftchaos resume`"
     show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")
+    if len(addresses) > 1:
+        print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")

@@ -5,10 +5,9 @@ A *peer* is a raftchaos server: it takes part in the cluster, runs proxies, and 
 
 from __future__ import annotations
 
-import os
-import signal
+import contextlib
 import sys
-import threading
+import tempfile
 from pathlib import Path
 
 import click
@@ -111,8 +110,9 @@ from raftchaos.config import (
     help="YAML file with these options, `proxies: [{name, listen, upstream}]` and `notifiers`; flags override it.",
 )
 @click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
-@click.option("--provisional", is_flag=True, hidden=True, help="Stop if standard input ends without any data.")
-def command(config: Path | None, for_run: bool, provisional: bool, **flags: object) -> int:
+@click.option("--temporary", is_flag=True, hidden=True, help="Stop when unused. Standard input is the usage lock.")
+@click.option("--scratch", is_flag=True, hidden=True, help="Use a new data directory, and delete it at the end.")
+def command(config: Path | None, for_run: bool, temporary: bool, scratch: bool, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
@@ -129,22 +129,18 @@ def command(config: Path | None, for_run: bool, provisional: bool, **flags: obje
       raftchaos peer --name node-3 --listen 127.0.0.1:7484 --raft-listen 127.0.0.1:7485 --join 127.0.0.1:7480
     """
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
-    settings = load_settings(config, flag_values)
+    with contextlib.ExitStack() as cleanup:
+        if scratch:
+            flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftchaos-peer-"))
+        settings = load_settings(config, flag_values)
 
-    from raftchaos.peer import run_peer
+        from raftchaos.identity.unix_socket import server_socket_path, usage_lock_path
+        from raftchaos.identity.usage_lock import UsageLock
+        from raftchaos.peer import run_peer
 
-    if provisional:
-        threading.Thread(target=_stop_unless_kept, args=[settings.listen], name="provisional", daemon=True).start()
-    # With `eager`, the peer starts its child processes right away instead of on demand.
-    return run_peer(settings, eager=for_run)
-
-
-def _stop_unless_kept(listen: str) -> None:
-    """Stop this peer if the command that started it ends without keeping it (see `raftchaos.cli.local_peer`)."""
-    from raftchaos.cli.local_peer import wait_until_unused
-
-    if not os.read(sys.stdin.fileno(), 1):
-        try:
-            wait_until_unused(listen)
-        finally:
-            os.kill(os.getpid(), signal.SIGTERM)
+        usage_lock = None
+        if temporary:
+            usage_lock = UsageLock(usage_lock_path(server_socket_path(settings.listen)), sys.stdin.fileno())
+            cleanup.callback(usage_lock.remove)
+        # With `eager`, the peer starts its child processes right away instead of on demand.
+        return run_peer(settings, eager=for_run, usage_lock=usage_lock)

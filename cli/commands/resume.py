@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import click
 
 from raftchaos.cli.connection import call_peer
@@ -19,6 +21,11 @@ def command(halts: tuple[str, ...], peers: str, output: str) -> None:
     Example:
       raftchaos resume
     """
-    response = call_peer(peers, lambda client: client.resume(list(halts) or None))
+    from raftchaos.cli.local_peer import has_stopped_peer, temporary_peer
+
+    with contextlib.ExitStack() as stack:
+        if has_stopped_peer(peers):  # The peer of a halted scan has stopped, but its halt would refuse the next scan.
+            peers = stack.enter_context(temporary_peer(peers, (), needs_proxies=True))
+        response = call_peer(peers, lambda client: client.resume(list(halts) or None))
     lifted_halt_ids = response.lifted
     show(output, response, f"lifted: {escape(', '.join(lifted_halt_ids))}" if lifted_halt_ids else "nothing was halted")

@@ -88,7 +88,8 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
 
     Args:
         peers: One or more API addresses (`HOST:PORT`), which are tried in turn. Write `http://HOST:PORT` for a peer
-            that runs with `--insecure`.
+            that runs with `--insecure`. The default is the peer that this user runs on this machine. If that is
+            ambiguous, `UsageError` lists the peers.
         timeout: The number of seconds for which a call keeps retrying.
         validation_timeout: The additional seconds for a call that sends a document. A peer that has just started on a
             busy machine needs them to load its validator.

@@ -18,7 +18,8 @@ from msgspec import Struct
 from raftchaos.address import is_loopback, parse_address
 from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
-from raftchaos.identity.unix_socket import find_socket, local_peer_addresses, was_killed
+from raftchaos.identity.unix_socket import find_socket, local_peers, usage_lock_path, was_killed
+from raftchaos.identity.usage_lock import UsageLock
 
 _LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
 
@@ -78,6 +79,23 @@ class EndpointResolver:
     def __init__(self, credentials: Credentials | None) -> None:
         self._credentials = credentials
         self._tls: ssl.SSLContext | None = None
+        self._usage_locks: dict[Path, UsageLock] = {}
+
+    def close(self) -> None:
+        """Let the temporary peers that this client has called stop."""
+        while self._usage_locks:
+            _, lock = self._usage_locks.popitem()
+            lock.close()
+
+    def _keep_running(self, socket: Path) -> None:
+        """Keep a temporary peer from stopping until `close`. Raises `NotSentError` if it is too late."""
+        if lock := UsageLock.open(usage_lock_path(socket)):
+            if not lock.try_share():
+                lock.close()
+                raise NotSentError("the peer is stopping, because the command that started it has ended")
+            if previous_lock := self._usage_locks.get(socket):  # It may be that of an earlier peer.
+                previous_lock.close()
+            self._usage_locks[socket] = lock
 
     async def resolve(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
         """Return the endpoint of the peer at `HOST:PORT`, and the headers that authenticate the caller.
@@ -99,8 +117,8 @@ class EndpointResolver:
             host, port = parse_address(address)
             is_local = is_loopback(host)
             # Users often give the Raft port instead of the API port, so suggest the local peer with the nearest port.
-            local_peers = local_peer_addresses() if is_local else []
-            nearest_peer = min(local_peers, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
+            addresses = [peer.address for peer in local_peers()] if is_local else []
+            nearest_peer = min(addresses, key=lambda peer: abs(parse_address(peer)[1] - port), default="")
             suggestion = f"your peer is at {nearest_peer}" if nearest_peer else None
             details = {"meant": nearest_peer} if nearest_peer else {}  # The address that the user probably meant.
             if is_local and not await _is_listening(address):
@@ -111,6 +129,8 @@ class EndpointResolver:
                 or f"write http://{address} if that peer runs with --insecure, or use `raftchaos login {address}`",
                 details=details,
             )
+        if socket is not None:
+            self._keep_running(socket)
         return HttpEndpoint(address, unix_socket=socket), {}
 
     async def _tls_context(self, address: str, credentials: Credentials) -> ssl.SSLContext:

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Struct, field
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API, HTTP_PREFIX, parse_peers
+from raftchaos.address import HTTP_PREFIX, parse_peers
 from raftchaos.blocking_http import EmptyResponseError
 from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError
 from raftchaos.client.http import NOT_A_PEER_HINT, ConnectError, ConnectionPool, IncompleteResponseError
@@ -34,6 +34,7 @@ from raftchaos.errors import (
     Unreachable,
     error_from_problem,
 )
+from raftchaos.identity.unix_socket import choose_peer, local_peers
 from raftchaos.model.api.base import ApiResponse
 from raftchaos.model.sse import Decoder, ServerSentEvent
 
@@ -92,7 +93,8 @@ class Transport:
         address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
         if credentials is None and any(address_list.startswith(HTTP_PREFIX) for address_list in address_lists):
             credentials = Credentials(insecure=True)
-        self.peers = [peer for address_list in address_lists for peer in parse_peers(address_list)] or [DEFAULT_API]
+        named_peers = [peer for address_list in address_lists for peer in parse_peers(address_list)]
+        self.peers = named_peers or [choose_peer(local_peers())]
         self.timeout = timeout
         self.highest_seen_index = 0
         """The highest Raft index in any response or event so far."""
@@ -105,6 +107,7 @@ class Transport:
     async def close(self) -> None:
         """Close all connections. The next call opens new ones."""
         self._pool.close()
+        self._endpoints.close()
 
     @property
     def preferred_peer(self) -> str:

@@ -14,6 +14,7 @@ The identity of peers and callers:
 - `tokens` creates and verifies tokens, and `joining` fetches the CA certificate that a join token identifies.
 - `tls` builds the TLS contexts, and `tls_listener` accepts connections, limiting the number and duration of handshakes.
 - `unix_socket` locates the API sockets of local peers.
+- `usage_lock` counts the users of a temporary peer.
 
 TLS interception by the proxies that inject faults:
 

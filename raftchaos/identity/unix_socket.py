@@ -7,33 +7,54 @@ The socket directory must be accessible only to its owner, and a directory that 
 There is one exception: a client that runs as root also uses `/run/raftchaos`, the directory of the system service,
 regardless of its owner. This is safe because only root can create that directory.
 
-A socket is *stale* if its file exists but no process listens on it.
+A socket is *stale* if its file exists but no process listens on it. Two files may accompany a socket: the peer's
+description (`describe_peer`), and the lock of a temporary peer (see `usage_lock`).
 """
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import glob
 import os
 import re
 import socket
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.address import DEFAULT_API, format_address, parse_address
-from raftchaos.errors import HostEnvironmentError
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.portability import IS_LINUX, private_socket_credentials, short_socket_path
+from raftchaos.records.record import Record, pack, unpack
 
 RUNTIME_DIR_VARIABLE: Final = "RAFTCHAOS_RUNTIME_DIR"
 """The environment variable that replaces the usual socket directories. Peers and clients need the same value."""
 
 _LOOPBACK_ALIASES: Final = {"localhost": "127.0.0.1", "0.0.0.0": "127.0.0.1", "": "127.0.0.1", "::": "::1"}
 _MAX_STEM_LENGTH: Final = 45  # The kernel limits the whole path of a socket to 107 bytes.
+_DESCRIPTION_SUFFIX: Final = ".peer"
+_USAGE_LOCK_SUFFIX: Final = ".users"
 _SERVICE_DIRECTORY: Final = Path("/run/raftchaos")
 _NETWORK_NAMESPACE: Final = Path("/proc/self/ns/net" if IS_LINUX else "/")
 """A file that identifies the network namespace. Other systems have only one network, so any fixed file will do."""
+
+
+class _Description(Record, frozen=True):
+    """The content of the file that `describe_peer` writes."""
+
+    address: str
+    belongs_to_project: bool
+
+
+class LocalPeer(NamedTuple):
+    """A peer that this user runs in this network namespace."""
+
+    address: str
+    is_temporary: bool
+    belongs_to_project: bool
 
 
 def _candidate_directories() -> list[Path]:
@@ -54,13 +75,21 @@ def _socket_file_name(address: str) -> str:
     Raises OSError if /proc is not mounted.
     """
     namespace = _NETWORK_NAMESPACE.stat()
-    return f"{_address_stem(address)}.{namespace.st_dev:x}-{namespace.st_ino:x}.sock"
+    return _address_stem(address) + _namespace_suffix(namespace)
+
+
+def _namespace_suffix(namespace: os.stat_result) -> str:
+    return f".{namespace.st_dev:x}-{namespace.st_ino:x}.sock"
+
+
+def _canonical_host(host: str) -> str:
+    return _LOOPBACK_ALIASES.get(host.lower(), host.lower())
 
 
 def _address_stem(address: str) -> str:
     """Return the part of a socket's file name that represents the address. A long or unusual address is hashed."""
     host, port = parse_address(address)
-    name = f"{_LOOPBACK_ALIASES.get(host.lower(), host.lower())}-{port}"
+    name = f"{_canonical_host(host)}-{port}"
     is_usable = re.fullmatch(r"[a-z0-9.:-]+", name) is not None and len(name) <= _MAX_STEM_LENGTH
     if is_usable:
         return name
@@ -152,28 +181,75 @@ def publish_socket(temporary_path: Path, socket_path: Path) -> None:
         raise HostEnvironmentError(
             f"another peer listens at {socket_path}", hint="give --listen an address instead of a name"
         )
+    _remove_leftovers(socket_path.parent)
     temporary_path.rename(socket_path)
     _update_alias(_alias_path(socket_path))
-    _remove_stale_sockets(socket_path.parent)
+
+
+def describe_peer(address: str, *, belongs_to_project: bool) -> None:
+    """Record what the name of a published socket does not tell. Raises HostEnvironmentError."""
+    file = server_socket_path(address).with_suffix(_DESCRIPTION_SUFFIX)
+    host, port = parse_address(address)
+    description = _Description(format_address(_canonical_host(host), port), belongs_to_project)
+    try:
+        file.write_bytes(pack(description))
+    except OSError as error:
+        raise HostEnvironmentError(f"cannot write {file}: {error.strerror}", hint="free some space there") from None
+
+
+def usage_lock_path(socket_path: Path) -> Path:
+    """Return the path of the `UsageLock` that exists if the peer with this socket is temporary."""
+    return socket_path.with_suffix(_USAGE_LOCK_SUFFIX)
 
 
 def unpublish_socket(socket_path: Path) -> None:
     """Remove a socket that no longer accepts connections, and point its alias (see `_alias_path`) to another peer."""
+    socket_path.with_suffix(_DESCRIPTION_SUFFIX).unlink(missing_ok=True)
     socket_path.unlink(missing_ok=True)
     _update_alias(_alias_path(socket_path))
 
 
-def _remove_stale_sockets(folder: Path) -> None:
-    """Remove the sockets of killed peers.
-
-    A stale socket for the default API address is kept until a peer uses that address again, so that a client can tell
-    that the peer was killed (see `was_killed`).
-    """
-    for file in sorted(folder.glob("*.sock")):
-        if file.is_symlink():
+def _remove_leftovers(folder: Path) -> None:
+    """Remove the sockets, aliases and locks of killed peers, including the sockets of their proxies."""
+    for file in sorted(folder.iterdir()):  # A socket comes before its lock, which tells whether it is to be kept.
+        if file.suffix == _USAGE_LOCK_SUFFIX:
+            _remove_if_abandoned(file)
+        elif file.suffix != ".sock":
+            if file.is_socket() and not _is_bound(file):
+                file.unlink(missing_ok=True)
+        elif file.is_symlink():
             _update_alias(file)
-        elif not file.name.startswith(f"{_address_stem(DEFAULT_API)}."):
+        elif not _is_kept_for_diagnosis(file):
             _remove_if_stale(file)
+
+
+def _is_kept_for_diagnosis(socket_path: Path) -> bool:
+    """Return whether a socket stays even if it is stale, so that a client can tell that the peer `was_killed`.
+
+    This applies to a permanent peer with the default address, as long as a process lives in its network namespace.
+    """
+    if not socket_path.name.startswith(f"{_address_stem(DEFAULT_API)}.") or usage_lock_path(socket_path).exists():
+        return False
+    processes = (Path(folder, "ns/net") for folder in glob.glob("/proc/[0-9]*"))
+    for namespace_file in (_NETWORK_NAMESPACE, *processes):
+        with contextlib.suppress(OSError):  # The process has ended, or belongs to another user.
+            if socket_path.name.endswith(_namespace_suffix(namespace_file.stat())):
+                return True
+    return False
+
+
+def _is_bound(socket_path: Path) -> bool:
+    """Return whether a process has a stream socket open, without making a connection that a proxy would relay."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe, short_socket_path(socket_path) as name:
+        return probe.connect_ex(name) != errno.ECONNREFUSED  # An open socket reports the wrong type instead.
+
+
+def _remove_if_abandoned(lock_path: Path) -> None:
+    """Remove a usage lock that has neither a peer nor a user."""
+    if not lock_path.with_suffix(".sock").exists() and (lock := UsageLock.open(lock_path)):
+        with contextlib.closing(lock):
+            if lock.try_exclude():
+                lock.remove()
 
 
 def _remove_if_stale(socket_path: Path) -> None:
@@ -231,30 +307,43 @@ def find_peer_pid(address: str) -> int:
     return 0
 
 
-def local_peer_addresses() -> list[str]:
-    """Return the API addresses of this user's running peers in this network namespace.
+def local_peers() -> list[LocalPeer]:
+    """Return this user's running peers in this network namespace, sorted by address."""
+    peers = []
+    for folder in filter(_is_trusted_directory, _candidate_directories()):
+        for file in folder.glob(f"*{_DESCRIPTION_SUFFIX}"):
+            try:
+                description = unpack(file.read_bytes(), _Description)
+            except (FileNotFoundError, ValueError):  # The peer is just stopping or starting.
+                continue
+            socket_path = file.with_suffix(".sock")
+            if find_socket(description.address) == socket_path:
+                is_temporary = usage_lock_path(socket_path).exists()
+                peers.append(LocalPeer(description.address, is_temporary, description.belongs_to_project))
+    return sorted(peers)
 
-    Peers with long host names are omitted, because their socket names are hashes that do not reveal the address.
+
+def choose_peer(peers: Sequence[LocalPeer]) -> str:
+    """Return the address for a caller who has named no peer: that of the only one, or else the default address.
+
+    Raises:
+        UsageError: There are several peers, and no permanent one has the default address.
     """
-    addresses = []
-    with contextlib.suppress(OSError):
-        namespace_suffix = _socket_file_name(DEFAULT_API).removeprefix(_address_stem(DEFAULT_API))
-        socket_files = (
-            file
-            for folder in _candidate_directories()
-            if _is_trusted_directory(folder)
-            for file in folder.glob(f"*-*{namespace_suffix}")
-        )
-        for file in socket_files:
-            host, _, port = file.name.removesuffix(namespace_suffix).rpartition("-")
-            if is_listening(file):
-                addresses.append(format_address(host, int(port)))
-    return sorted(addresses)
+    if len(peers) == 1:
+        return peers[0].address
+    if not peers or any(peer.address == DEFAULT_API and not peer.is_temporary for peer in peers):
+        return DEFAULT_API
+    addresses = [peer.address for peer in peers]
+    raise UsageError(
+        f"you run several peers on this machine: {', '.join(addresses)}",
+        hint=f"say which one you mean, such as --peer {addresses[0]}",
+        details={"peers": addresses},
+    )
 
 
 def was_killed(address: str) -> bool:
-    """Return whether a killed peer of this user left a stale socket for this API address."""
-    return any(not is_listening(file) for file in _socket_files(address))
+    """Return whether a killed permanent peer of this user left a stale socket for this API address."""
+    return any(not is_listening(file) and not usage_lock_path(file).exists() for file in _socket_files(address))
 
 
 def remove_stale_socket(address: str) -> None:

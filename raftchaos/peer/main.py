@@ -24,6 +24,7 @@ from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server import validator_pool
+from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.peer.membership import open_replica
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.shutdown import await_unwrapped
@@ -37,18 +38,28 @@ _MIN_FILE_DESCRIPTORS: Final = 4_096
 # frees most of them.
 _GC_THRESHOLD: Final = 10_000
 
+_USAGE_POLL_SECONDS: Final = 0.1  # The command that started a temporary peer waits for it to stop.
+
 LOGGER = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
 
-def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, eager: bool = False) -> None:
+def run(
+    settings: PeerSettings,
+    directory: DataDirectory,
+    token_text: str,
+    *,
+    eager: bool = False,
+    usage_lock: UsageLock | None = None,
+) -> None:
     """Run a peer until SIGTERM or SIGINT.
 
     Args:
         token_text: The token for joining a cluster, taken from the environment. It is empty if there is none.
         eager: Whether to start the child processes for document validation and for probes immediately. By default, they
             start on demand.
+        usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
 
     Raises:
         RaftchaosError: If an error stops the peer.
@@ -63,7 +74,7 @@ def run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, ea
             "--insecure: anyone who can connect to %s or %s controls this peer", settings.listen, settings.raft_listen
         )
     with asyncio.Runner(loop_factory=new_event_loop) as runner:
-        runner.run(_run(settings, directory, token_text, eager=eager))
+        runner.run(_run(settings, directory, token_text, usage_lock, eager=eager))
 
 
 def _raise_descriptor_limit() -> None:
@@ -79,7 +90,9 @@ class _StopRequestedError(Exception):
     """A shutdown was requested before the peer had finished starting."""
 
 
-async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str, *, eager: bool) -> None:
+async def _run(
+    settings: PeerSettings, directory: DataDirectory, token_text: str, usage_lock: UsageLock | None, *, eager: bool
+) -> None:
     stop_requested = asyncio.Event()
     _install_signal_handlers(stop_requested)
     clock = SystemClock()
@@ -90,6 +103,8 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
         if not settings.insecure:
             tls_identity = PeerIdentity(settings, directory.path, stored_identity.directory_id, clock, token_text)
         state_machine = ReplicatedState()
+        if usage_lock is not None:
+            _stop_when_unused(usage_lock, state_machine, stop_requested)
         log_clock = LogClock(clock, state_machine)
         replica = await _run_unless_stopped(
             stop_requested, open_replica(settings, directory, state_machine, tls_identity, log_clock)
@@ -100,6 +115,18 @@ async def _run(settings: PeerSettings, directory: DataDirectory, token_text: str
         await _serve(settings, peer, stop_requested)
     except _StopRequestedError:
         LOGGER.info("%s was stopped during startup", settings.name)
+
+
+def _stop_when_unused(lock: UsageLock, machine: ReplicatedState, stop_requested: asyncio.Event) -> None:
+    """Request a shutdown as soon as a temporary peer has no user and no unfinished task."""
+    is_unused = not machine.state.tasks and lock.try_exclude()
+    if lock.is_permanent:  # This is checked second, because the last user may have set it just before leaving.
+        lock.try_share()
+    elif is_unused:
+        LOGGER.info("no command uses this temporary peer any more: shutting down")
+        stop_requested.set()
+    else:
+        asyncio.get_running_loop().call_later(_USAGE_POLL_SECONDS, _stop_when_unused, lock, machine, stop_requested)
 
 
 def _install_signal_handlers(stop_requested: asyncio.Event) -> None:

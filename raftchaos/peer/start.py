@@ -21,18 +21,20 @@ from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, st
 from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
+from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.subprocesses import spawn
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)
 
 
-def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
+def run_peer(settings: PeerSettings, *, eager: bool = False, usage_lock: UsageLock | None = None) -> int:
     """Run a peer until SIGTERM or SIGINT, and return the exit code 0.
 
     Args:
         eager: Whether an experiment is about to be submitted. If so, the child processes that validate documents and
             run probes start in parallel with the peer instead of on demand.
+        usage_lock: The lock of a temporary peer, which also stops when it has no user and no task.
 
     Raises:
         RaftchaosError: If an error stops the peer.
@@ -70,7 +72,7 @@ def run_peer(settings: PeerSettings, *, eager: bool = False) -> int:
             from raftchaos.peer.main import run
 
             gc.enable()
-            run(settings, directory, token_text, eager=eager)
+            run(settings, directory, token_text, eager=eager, usage_lock=usage_lock)
         finally:
             directory.close()
     except RaftchaosError as error:

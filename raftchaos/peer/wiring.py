@@ -48,7 +48,7 @@ from raftchaos.core.fsm.commands import RegisterNode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Halted, HostEnvironmentError
-from raftchaos.identity.unix_socket import server_socket_path
+from raftchaos.identity.unix_socket import describe_peer, server_socket_path
 from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.peer.api_backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
@@ -295,6 +295,7 @@ class Peer:
         await self.api.start(host, port, access_policy, tls)
         try:
             await self.api.start_local(server_socket_path(self._settings.listen), replace(access_policy, local=True))
+            describe_peer(self._settings.listen, belongs_to_project=self._settings.belongs_to_project)
         # Any local user can cause this error by occupying the socket's path in /tmp, so the error is not fatal.
         except HostEnvironmentError as error:
             LOGGER.warning(

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import shlex
 import signal
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
-from raftchaos.identity.unix_socket import remove_stale_socket
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, remove_stale_socket
 from raftchaos.scan.plan import StartProblem
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import PeerProcess, wait_until
@@ -203,6 +207,8 @@ def test_a_running_application_is_scanned_through_a_configured_proxy(project: Pr
     assert "timeout:users" in fingerprints
     assert len(list((project.folder / "found").iterdir())) == len(fingerprints)
     assert (project.folder / "scan.xml").exists()
+    project.start("raftchaos peer --config chaos/peer.yaml")
+    project.type(f"raftchaos status --wait --strong --peer {project.peer_address}")
     task = json.loads(project.type(f"raftchaos task show {report['taskId']} --peer {project.peer_address} -o json"))
     assert task["verdict"] == "passed"
 
@@ -250,3 +256,72 @@ def test_init_scans_a_command_and_saves_experiments_that_its_next_steps_run(proj
     project.start(start_service)
     wait_until(lambda: probe(project.port, "/account")[2] == 200, 30, "the service works")
     project.type(f"{run_experiments} --dry-run")
+
+
+@pytest.fixture
+def runtime_folder(project: Project) -> Iterator[Path]:
+    """A runtime folder in which the project does not see `running_peer`."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        project.environment[RUNTIME_DIR_VARIABLE] = folder
+        yield Path(folder)
+
+
+@contextlib.contextmanager
+def waiting_scan(project: Project) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a scan whose service starts only when the block ends, and wait for the end of that scan."""
+    script = f"touch started; until [ -e go ]; do sleep 0.1; done; exec {shlex.join(project.service)}"
+    with project.start_scan("--timeout", "1", "--url", f"{project.origin}/account", "--", "sh", "-c", script) as scan:
+        try:
+            wait_until((project.folder / "started").exists, 60, "the scan has started its command")
+            yield scan
+        finally:
+            (project.folder / "go").touch()
+            scan.communicate(timeout=100)
+
+
+def test_two_projects_with_one_address_scan_at_once_and_leave_nothing(project: Project, runtime_folder: Path) -> None:
+    (project.folder / "other").mkdir()
+    with contextlib.closing(Project(project.folder / "other", project.dependency_port)) as other:
+        other.environment[RUNTIME_DIR_VARIABLE] = str(runtime_folder)
+        (other.folder / "chaos/peer.yaml").write_text((project.folder / "chaos/peer.yaml").read_text())
+        with waiting_scan(project) as first, waiting_scan(other) as second:
+            assert project.peer_address in project.type("cd /; raftchaos status 2>&1", code=2)
+            project.type("raftchaos status")
+            (project.folder / "go").touch()
+        assert (first.returncode, second.returncode) == (1, 1)
+        wait_until(lambda: not project.processes() and not other.processes(), 30, "both peers have ended")
+        assert not list(other.folder.glob("raftchaos-peer-*"))
+    assert os.listdir(runtime_folder) == ["starting"]
+
+
+def test_the_killed_peer_of_a_scan_blocks_nothing(project: Project, runtime_folder: Path) -> None:
+    def kill_all() -> bool:
+        for process in project.processes():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                process.kill()
+        return not project.processes()
+
+    with waiting_scan(project):
+        wait_until(kill_all, 30, "all processes are killed")
+    project.scan("--timeout", "1", "--url", f"{project.origin}/account", "--", *project.service, code=1)
+    wait_until(lambda: os.listdir(runtime_folder) == ["starting"], 30, "nothing is left")
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_a_halt_finds_the_peer_of_a_scan_and_can_be_lifted_after_it_has_stopped(project: Project) -> None:
+    with waiting_scan(project):
+        project.type("raftchaos halt")
+    wait_until(lambda: not project.processes(), 30, "the peer has ended")
+    assert json.loads(project.type("raftchaos resume -o json"))["lifted"]
+    wait_until(lambda: not project.processes(), 30, "the peer has ended again")
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_a_console_keeps_the_peer_of_a_scan_running(project: Project) -> None:
+    with waiting_scan(project):
+        project.start("raftchaos console --no-browser")
+        wait_until(lambda: "http://" in (project.folder / "0.log").read_text(), 30, "the console is open")
+    project.type("raftchaos status")
+    ((_, console),) = project.endless
+    console.kill()
+    wait_until(lambda: not project.processes(), 30, "the peer has ended after its last user")

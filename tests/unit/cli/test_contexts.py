@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,10 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import DEFAULT_API
+from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
-from raftchaos.errors import Unreachable
+from raftchaos.client import Client
+from raftchaos.errors import Unreachable, UsageError
 from raftchaos.identity import unix_socket
 from raftchaos.portability import short_socket_path
 
@@ -36,15 +39,13 @@ def own_peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
 
 def test_the_local_peer_takes_precedence_over_a_remote_login(own_peer: socket.socket) -> None:
     write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
-    assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None)
+    assert credentials_for(AUTO_PEER) == ([LOCAL_ADDRESS], None)
     own_peer.close()
     unix_socket.remove_stale_socket(LOCAL_ADDRESS)
-    peers, credentials = credentials_for(LOCAL_ADDRESS)
+    peers, credentials = credentials_for(AUTO_PEER)
     assert peers == [REMOTE_ADDRESS]
     assert credentials is not None
-    assert credentials_for(LOCAL_ADDRESS, allow_fallback=False) == ([LOCAL_ADDRESS], None), (
-        "an explicitly named peer has no fallback"
-    )
+    assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None), "an explicitly named peer has no fallback"
 
 
 def test_exec_does_not_fall_back_to_another_cluster(own_peer: socket.socket) -> None:
@@ -52,14 +53,14 @@ def test_exec_does_not_fall_back_to_another_cluster(own_peer: socket.socket) -> 
     own_peer.close()
     unix_socket.remove_stale_socket(LOCAL_ADDRESS)
     with pytest.raises(Unreachable, match=LOCAL_ADDRESS):
-        exec_command.main(["--peer", LOCAL_ADDRESS, "true"], standalone_mode=False)
+        exec_command.main(["true"], standalone_mode=False)
 
 
 def test_a_killed_local_peer_does_not_cause_a_fallback_to_another_cluster(own_peer: socket.socket) -> None:
     write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
     own_peer.close()
     with pytest.raises(Unreachable, match="was killed") as caught:
-        credentials_for(LOCAL_ADDRESS)
+        credentials_for(AUTO_PEER)
     assert f"--peer {REMOTE_ADDRESS}" in (caught.value.hint or "")
 
 
@@ -77,3 +78,31 @@ def test_a_login_pins_the_cluster_at_its_address(*, allow_fallback: bool) -> Non
     assert peers == [LOCAL_ADDRESS]
     assert credentials is not None
     assert credentials.authorities == "its CA"
+
+
+@contextlib.contextmanager
+def peer_at(address: str) -> Iterator[None]:
+    with socket.socket(socket.AF_UNIX) as listener:
+        with short_socket_path(unix_socket.server_socket_path(address)) as name:
+            listener.bind(name)
+        listener.listen()
+        unix_socket.describe_peer(address, belongs_to_project=False)
+        yield
+
+
+@pytest.mark.parametrize("address", ["10.9.0.1:7480", "[fd00::1]:7480", f"{'a' * 60}.example:7480"])
+def test_the_only_peer_is_found_and_several_are_listed(own_peer: socket.socket, address: str) -> None:
+    own_peer.close()
+    unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+    with peer_at(address):
+        assert credentials_for(AUTO_PEER) == ([address], None)
+        assert list(Client().peers) == [address]
+        assert credentials_for(LOCAL_ADDRESS) == ([LOCAL_ADDRESS], None)
+        with peer_at("127.0.0.1:7482"), pytest.raises(UsageError) as caught:
+            credentials_for(AUTO_PEER)
+        assert set(caught.value.details["peers"]) == {address, "127.0.0.1:7482"}
+        with peer_at(LOCAL_ADDRESS):
+            assert credentials_for(AUTO_PEER) == ([LOCAL_ADDRESS], None)
+        unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+        write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
+        assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS]

@@ -135,7 +135,7 @@ def test_the_peer_to_start_is_that_of_the_project(
     raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Ignore the peers of other tests.
-    monkeypatch.setattr("raftchaos.client.endpoints.local_peer_addresses", list)
+    monkeypatch.setattr("raftchaos.client.endpoints.local_peers", list)
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer`\n")
     assert raftchaos("init", *INIT_OPTIONS).code == 0
     assert raftchaos("status", "--peer", "127.0.0.1:1").err.endswith("`raftchaos peer --config chaos/peer.yaml`\n")

@@ -13,6 +13,7 @@ import pytest
 
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.identity import private_files, unix_socket
+from raftchaos.identity.usage_lock import UsageLock
 
 
 @pytest.fixture(autouse=True)
@@ -42,7 +43,8 @@ def test_server_and_client_derive_the_same_socket_path(folders: list[Path]) -> N
         )
         assert unix_socket.find_socket("127.0.0.1:7480") == path
         assert unix_socket.find_socket("localhost:7480") == path
-        assert unix_socket.local_peer_addresses() == ["127.0.0.1:7480"]
+        unix_socket.describe_peer("0.0.0.0:7480", belongs_to_project=False)
+        assert [peer.address for peer in unix_socket.local_peers()] == ["127.0.0.1:7480"]
         assert unix_socket.find_socket("127.0.0.1:7481") is None
         assert unix_socket.find_socket("127.0.0.2:7480") is None
         assert unix_socket.find_socket("[::1]:7480") is None, "another peer may have that port"
@@ -196,3 +198,16 @@ def test_a_chosen_runtime_directory_must_be_private(tmp_path: Path, monkeypatch:
     monkeypatch.setenv(unix_socket.RUNTIME_DIR_VARIABLE, "run")
     with pytest.raises(HostEnvironmentError, match="expected an absolute path"):
         unix_socket.runtime_directory()
+
+
+def test_a_start_removes_the_files_of_temporary_peers_and_of_ended_namespaces() -> None:
+    killed, new = (unix_socket.server_socket_path(f"127.0.0.1:{port}") for port in (7480, 7482))
+    folder = new.parent
+    with listening(killed), listening(folder / "127.0.0.1-7480.0-0.sock"), listening(folder / "proxy-killed"):
+        unix_socket.describe_peer("127.0.0.1:7480", belongs_to_project=False)
+        UsageLock.create(unix_socket.usage_lock_path(killed)).close()
+    assert not unix_socket.was_killed("127.0.0.1:7480")
+    lock = UsageLock.create(unix_socket.usage_lock_path(new))
+    with contextlib.closing(lock), listening(folder / "proxy-live"), listening(folder / "new"):
+        unix_socket.publish_socket(folder / "new", new)
+    assert set(os.listdir(folder)) == {new.name, lock.path.name, "127.0.0.1-7482.sock", "proxy-live"}

@@ -1,0 +1,44 @@
+"""The peer of the project in which a command runs."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from raftchaos.errors import RaftchaosError
+from raftchaos.subprocesses import spawn
+
+
+def find_config(files: Sequence[Path]) -> Path | None:
+    """Return the `peer.yaml` that `raftchaos init` wrote, or None if there is none.
+
+    The search covers the folder of the first experiment, the folders just above it, and `./chaos`. A file that other
+    users could replace is ignored.
+    """
+    folders = [Path("chaos").absolute()]
+    if files:
+        first_path = files[0].absolute()
+        folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], *folders]
+    candidates = (folder / "peer.yaml" for folder in folders)
+    config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
+    current_folder = Path.cwd()
+    return (
+        config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config
+    )
+
+
+def running_project_peer() -> str | None:
+    """Return the API address of the peer of `./chaos/peer.yaml`, or None if it is not running."""
+    from raftchaos.config import load_settings
+    from raftchaos.files import is_locked
+    from raftchaos.identity.unix_socket import find_socket
+
+    try:
+        if (config := find_config(())) is None:
+            return None
+        settings = load_settings(config)
+        return settings.listen if find_socket(settings.listen) and is_locked(settings.data_dir / "lock") else None
+    except (RaftchaosError, OSError) as error:  # A broken file must not prevent an emergency stop.
+        print(f"note: chaos/peer.yaml is ignored: {error}", file=sys.stderr)
+        return None
