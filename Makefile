@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts weak-spots scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -31,7 +31,6 @@ help:
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
-	@echo "make weak-spots   search a real shop for weak spots twenty times, and compare the findings with the known ones"
 	@echo "make scans        scan three sample shops with planted weaknesses once, and their repaired versions ten times each"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
@@ -115,11 +114,6 @@ applications: $(READY)
 applications-scan: $(READY)
 	$(BIN)/python -m tests.applications.scan $(WORDS)
 
-# The shop with known weak spots is searched twenty times, and the two other shops once. Every search loses its leader.
-weak-spots: $(READY)
-	$(BIN)/python -m tests.system.weak_spots sound careless
-	$(BIN)/python -m tests.system.weak_spots weak --times 20
-
 # tests/support/services/sample_shops describes the shops. A scan of a repaired shop must report nothing.
 scans: $(READY)
 	$(BIN)/python -m tests.system.scan weak --jobs $(or $(JOBS),3)
@@ -173,7 +167,6 @@ bench: $(READY)
 	$(BIN)/python benchmarks/analytics.py peer
 	$(BIN)/python benchmarks/capture.py
 	$(BIN)/python benchmarks/consensus.py
-	$(BIN)/python benchmarks/explore.py --only search
 	$(BIN)/python benchmarks/failover.py
 	$(BIN)/python benchmarks/halt.py
 	$(BIN)/python benchmarks/proxy.py

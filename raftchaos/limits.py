@@ -602,39 +602,6 @@ FANOUT_CONCURRENCY: Final = 32
 MAX_FANOUT_QUERIES: Final = 3
 """The maximum number of queries to all peers that one peer runs at the same time."""
 
-# ---- exploration (the search for weak spots, which are minimal sets of faults that break a service)
-# A trial is one request with a chosen set of faults. The leader sends trials in batches, called assignments, to the
-# entry proxy, which is the proxy in front of the service.
-
-MAX_EXPLORE_PROXIES: Final = 64
-"""The maximum number of proxies at which one exploration may inject faults."""
-MAX_EXPLORE_FAULTS: Final = 256
-"""The maximum number of faults that one exploration chooses from. Each kind of fault at each proxy counts as one."""
-MAX_WEAK_SPOT_FAULTS: Final = 3
-"""The maximum number of faults that a weak spot may consist of."""
-MAX_TRIAL_FAULTS: Final = 8
-"""The maximum number of faults in one trial."""
-MAX_EXPLORE_ENDPOINTS: Final = 16
-"""The maximum number of the entry proxy's endpoints whose requests are used for trials."""
-MAX_ENDPOINT_SHARE: Final = 0.2
-"""The maximum fraction of one endpoint's requests that may be used for trials.
-
-An exploration also sets the fraction of all requests that it may use. If that fraction is higher, it replaces this one.
-"""
-MAX_ASSIGNED_TRIALS: Final = 2_000
-"""The maximum number of trials in one assignment."""
-TRIAL_LIFETIME: Final = 2.0
-"""An entry proxy that gets no new assignment stops injecting faults into requests after this time."""
-TRIAL_GRACE_SECONDS: Final = 15.0
-"""The time for which a trial waits for a response beyond the latency objective, before the request counts as late.
-
-If the exploration has no latency objective, the trial waits for twice this time in total.
-"""
-MAX_TRIAL_HANG_SECONDS: Final = 60.0
-"""The longest time for which a trial may make a request hang."""
-MAX_FINDINGS_BYTES: Final = 96 * 1024
-"""The maximum size of an exploration's findings in the replicated log."""
-
 # ---- scans, which inject one fault at each call that a service makes
 
 SCAN_LEASE: Final = 5.0

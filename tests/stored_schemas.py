@@ -28,7 +28,6 @@ from raftchaos.consensus.entries import Call, MemberChange
 from raftchaos.consensus.storage.hard_state import HardState
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import Batch, LogHeader
-from raftchaos.core.explore.checkpoint import SearchCheckpoint
 from raftchaos.core.fsm import commands, snapshot
 from raftchaos.core.fsm.backup import Backup
 from raftchaos.core.fsm.callers import Caller
@@ -247,11 +246,7 @@ def current_schemas() -> dict[str, Schema]:
         formats.BACKUP: describe("backup", Backup) | contains_snapshot,
     }
     # Finished tasks and search checkpoints are encoded separately, and appear as bytes within a snapshot.
-    state = (
-        describe("state", snapshot._StoredSnapshot)
-        | describe("finished", FinishedTask)
-        | describe("search", SearchCheckpoint)
-    )
+    state = describe("state", snapshot._StoredSnapshot) | describe("finished", FinishedTask)
     return {
         **{file_format.name: Schema(file_format.version, parts) for file_format, parts in files.items()},
         "commands": Schema(commands.VERSION, _commands()),

@@ -5,20 +5,16 @@ The demonstration injects faults into a sample web shop. It uses a cluster of th
 
 from __future__ import annotations
 
-import os
 import signal
 import time
 from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.address import DEFAULT_API, is_loopback, parse_address
-from raftchaos.cli import PEER_VARIABLE
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import colorize, escape, print_note, show
 from raftchaos.cli.views.progress import task_display
 from raftchaos.cli.views.task import latency_part
-from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -29,26 +25,8 @@ if TYPE_CHECKING:
 
 
 @click.command("demo")
-@click.option(
-    "--shop",
-    "port",
-    type=click.IntRange(1, 65_535),
-    metavar="PORT",
-    help="Only run the shop on this port, with a peer and its proxies, until Ctrl-C, so you can explore it.",
-)
-@click.option("--fixed", is_flag=True, help="With --shop: run the release that has no weak spot.")
-@click.option(
-    "--peer",
-    "listen",
-    metavar="HOST:PORT",
-    envvar=PEER_VARIABLE,
-    default=DEFAULT_API,
-    show_default=True,
-    show_envvar=True,
-    help="With --shop: the API address of its peer, on loopback.",
-)
 @output_option
-def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
+def command(output: str) -> int:
     """Run a demonstration with three peers and a small shop.
 
     A scan finds two weaknesses in the shop. Then the shop fails an experiment, and a corrected release passes the same
@@ -61,65 +39,10 @@ def command(port: int | None, fixed: bool, listen: str, output: str) -> int:
     Example:
       raftchaos demo
       raftchaos demo -o json
-      raftchaos demo --shop 9000
     """
-    if port is not None:
-        _serve_shop(port, listen, fixed)
-        return 0
-    if fixed:
-        raise UsageError("--fixed requires --shop", hint="for example `raftchaos demo --shop 9000 --fixed`")
     outcome = run_demo()
     show(output, outcome, *outcome_parts(outcome))
     return outcome.exit_code
-
-
-def _serve_shop(port: int, listen: str, fixed: bool) -> None:
-    """Run the demo shop and its peer until a signal arrives."""
-    import asyncio
-    import contextlib
-
-    from raftchaos.demo.explore_shop import DEPENDENCIES, ENTRY_PROXY, open_shop, watch_peer
-
-    _check_address_is_free(listen)
-
-    async def serve() -> None:
-        loop = asyncio.get_running_loop()
-        task = asyncio.current_task()
-        assert task is not None
-
-        def cancel_once() -> None:
-            if not task.cancelling():  # A second signal must not interrupt the cleanup.
-                task.cancel()
-
-        for signal_number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            loop.add_signal_handler(signal_number, cancel_once)
-        async with open_shop(port, listen, fixed=fixed) as peer:
-            print_note(f"the shop is open: http://127.0.0.1:{port}/checkout")
-            print_note(f"its peer at {listen} has the proxies {ENTRY_PROXY} (the entry), {', '.join(DEPENDENCIES)}")
-            print_note("continue in another terminal; Ctrl-C stops everything")
-            await watch_peer(peer)
-
-    with contextlib.suppress(asyncio.CancelledError):
-        asyncio.run(serve())
-
-
-def _check_address_is_free(listen: str) -> None:
-    """Raise `UsageError` unless `listen` is a free loopback address for the shop's peer.
-
-    If another peer already listened there, the shop's proxies would be added to that peer by mistake.
-    """
-    import socket
-
-    hint = f"stop the program that listens there, or set {PEER_VARIABLE}=127.0.0.1:7490 in both terminals"
-    host, port = parse_address(listen)
-    if not is_loopback(host):
-        raise UsageError(f"the shop's peer must listen on a loopback address, not {listen}", hint=hint)
-    try:
-        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
-    except OSError as error:
-        raise UsageError(
-            f"the peer of the shop cannot listen at {listen}: {os.strerror(error.errno or 0)}", hint=hint
-        ) from None
 
 
 def run_demo() -> DemoOutcome:

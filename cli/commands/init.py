@@ -4,9 +4,7 @@ The experiments refer to an Application document, which holds the service's logi
 starts the service, `init` scans it and saves an experiment for each finding (`raftchaos.cli.init_scan`). The rest of
 this text is about a service that raftchaos cannot start.
 
-The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service. With
-`--weak-spots`, the command also writes an *exploration*: an automatic search for the smallest sets of faults that break
-the service. An exploration needs one more proxy in front of the service, called the *entry*.
+The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from raftchaos.address import HTTP_PREFIX, describe_address_change, is_loopback, parse_address
+from raftchaos.address import describe_address_change, is_loopback, parse_address
 from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
@@ -62,9 +60,6 @@ _EXPERIMENT_HEADER: Final = """\
 """
 _OUTAGE_COMMENT: Final = """\
 # If your service cannot work during this outage, test only its recovery: add `during: [before, after]` to the probe.
-"""
-_EXPLORATION_COMMENT: Final = """\
-# Your service must pass the header `baggage` on to its dependencies. To check that, use --dry-run instead of --wait.
 """
 
 
@@ -149,11 +144,6 @@ class _CommandWithProgram(click.Command):
     help="Replace the files of an earlier `init`. Other settings and the addresses of proxies are kept, and so is "
     "the application unless you describe it again.",
 )
-@click.option(
-    "--weak-spots",
-    is_flag=True,
-    help="Also write a search for weak spots, and add the proxy that it needs in front of your service.",
-)
 @allow_host_option
 @timeout_option
 @start_timeout_option
@@ -164,7 +154,6 @@ def command(
     below_ms: float | None,
     status: str | None,
     force: bool,
-    weak_spots: bool,
     program: tuple[str, ...],
     hosts: tuple[str, ...],
     timeout: float,
@@ -197,19 +186,19 @@ def command(
 
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
-    if not (program or options.has_requests or depends_on or weak_spots) and _has_terminal():
+    if not (program or options.has_requests or depends_on) and _has_terminal():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()
     if not program:
         if hosts or start_timeout is not None:
             raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
         subject = _describe_subject(folder, options, depends_on, criteria, force=force)
-        _write_proxy_project(folder, subject, options, output, force=force, weak_spots=weak_spots)
+        _write_proxy_project(folder, subject, options, output, force=force)
         return 0
-    if depends_on or weak_spots:
+    if depends_on:
         raise UsageError(
-            "--depends-on and --weak-spots do not apply to a command: its scan finds the dependencies by itself",
-            hint="leave them out; to include a dependency on another machine, name it with --allow-host",
+            "--depends-on does not apply to a command: its scan finds the dependencies by itself",
+            hint="leave it out; to include a dependency on another machine, name it with --allow-host",
         )
     scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, output)
     project_files = _write_scan_project(folder, options, criteria, scan_options, force=force)
@@ -263,28 +252,19 @@ def _write_scan_project(
 
 
 def _write_proxy_project(
-    folder: Path, subject: _Subject, options: ApplicationOptions, output: str, *, force: bool, weak_spots: bool
+    folder: Path, subject: _Subject, options: ApplicationOptions, output: str, *, force: bool
 ) -> None:
     """Write the application, a proxy and the standard experiments for each dependency, and show the next steps."""
     from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
     from raftchaos.cli.init_scan import scan_command
     from raftchaos.onboarding.clusters import detect_clusters
-    from raftchaos.onboarding.credentials import copy_secrets
-    from raftchaos.onboarding.explore import unsupported_reason
     from raftchaos.onboarding.peer import plan_peer
     from raftchaos.onboarding.service import check_readiness
 
     addresses = [address for _, address in subject.dependencies]
-    reason_against_search = unsupported_reason(subject.service, addresses)
-    if weak_spots and reason_against_search:
-        hint = "leave out --weak-spots"
-        if subject.service.url:
-            hint += ", and then run `raftchaos scan`, which also finds weaknesses at databases and caches"
-        raise UsageError(f"a search for weak spots {reason_against_search}", hint=hint)
-
     config_file = folder / _CONFIG_FILE_NAME
     cluster_kinds = asyncio.run(detect_clusters(addresses))
-    peer = plan_peer(subject.service, subject.dependencies, config_file, set(cluster_kinds), entry=weak_spots)
+    peer = plan_peer(subject.service, subject.dependencies, config_file, set(cluster_kinds))
     experiment_texts = _generate_experiments(subject, peer)
     probes = _validate_experiments(experiment_texts, subject.application_text)
     _check_overwrite(experiment_texts, force)
@@ -300,15 +280,12 @@ def _write_proxy_project(
         advice = login_advice(subject.draft, options) if subject.criteria.status is None else ""
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
-    if peer.entry:
-        copy_secrets(secret_dir, subject.service.url, HTTP_PREFIX + peer.entry.listen)
     # Without the login that they need, the probes would only repeat the advice in less helpful words.
     notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
     notes += [*_proxy_notes(peer, cluster_kinds, config_file), advice]
     _print_notes(notes)
-    search_command = "" if weak_spots or reason_against_search else _search_command(folder, subject.dependencies)
     scan = scan_command(subject.application_file) if subject.application_text else ""
-    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, scan, search_command)
+    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, scan)
 
 
 def _print_notes(notes: Iterable[str]) -> None:
@@ -433,14 +410,6 @@ def _proxy_notes(peer: PlannedPeer, cluster_kinds: Mapping[str, str], config_fil
     return notes
 
 
-def _search_command(folder: Path, dependencies: Iterable[tuple[str, str]]) -> str:
-    """Return the command that adds an exploration. It keeps the application, and therefore needs no credentials."""
-    arguments = ["raftchaos", "init", str(folder)]
-    for name, address in dependencies:
-        arguments += ["--depends-on", f"{name}={address}"]
-    return shlex.join([*arguments, "--force", "--weak-spots"])
-
-
 def _application_text(draft: ApplicationDraft) -> str:
     """Return the Application document as YAML, with introductory comments for the user."""
     comments = _APPLICATION_HEADER + _SECRETS_COMMENT if draft.secrets else _APPLICATION_HEADER
@@ -458,14 +427,10 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
 
 
 def _generate_experiments(subject: _Subject, peer: PlannedPeer) -> dict[Path, str]:
-    """Return the text of each experiment by its file. If the peer has an entry, the last one is an exploration."""
+    """Return the text of each experiment by its file."""
     from raftchaos.onboarding.experiments import generate_experiments
-    from raftchaos.onboarding.explore import EXPLORATION_NAME, generate_exploration
 
     documents = generate_experiments(subject.service, subject.criteria, peer.name, peer.proxies)
-    if peer.entry:
-        first_request = _parse_application(subject.application_file, subject.application_text).requests[0]
-        documents[EXPLORATION_NAME] = generate_exploration(first_request, peer.name, peer.entry, peer.proxies)
     folder = subject.application_file.parent / "experiments"
     documents_by_file = {folder / f"{name}.yaml": document for name, document in documents.items()}
     return {file: _experiment_text(file, document) for file, document in documents_by_file.items()}
@@ -475,9 +440,7 @@ def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
     """Return an experiment as YAML, with introductory comments for the user."""
     spec = document["spec"]
     header = _EXPERIMENT_HEADER.format(question=spec["description"], file=shlex.quote(str(file)))
-    if "explore" in spec:
-        header += _EXPLORATION_COMMENT
-    elif spec["steps"][0]["scenario"] != "latency":
+    if spec["steps"][0]["scenario"] != "latency":
         header += _OUTAGE_COMMENT
     return header + as_yaml([document])
 
@@ -517,7 +480,6 @@ def _show_next_steps(
     files: Sequence[Path],
     peer: PlannedPeer,
     scan_command: str,
-    search_command: str,
 ) -> None:
     """Print the written files and the next steps.
 
@@ -525,7 +487,6 @@ def _show_next_steps(
         project_files: The peer's configuration, followed by the application if it was written.
         files: The experiments.
         scan_command: The command that scans the service through the proxies. It is empty if that is impossible.
-        search_command: The command that would add an exploration. It is suggested unless it is empty.
     """
     config = project_files[0]
     run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
@@ -558,16 +519,6 @@ def _show_next_steps(
         f"     {experiment_command}",
         f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
     ]
-    if peer.entry:
-        exploration_run_command = f"raftchaos run {shlex.quote(str(files[-1]))}"
-        lines += ["4. See what a search for weak spots would cover, then start it:"]
-        lines += [f"     {exploration_run_command} --dry-run", f"     {exploration_run_command} --wait"]
-    elif search_command:
-        lines += [
-            "",
-            "raftchaos can also search for the fewest faults that break it. To add such a search:",
-            f"     {search_command}",
-        ]
     data = {
         "files": [str(file) for file in (*project_files, *files)],
         "proxies": [proxy.to_config() for proxy in peer.proxies],

@@ -1,7 +1,6 @@
 """`raftchaos run`: validate experiment files, and preview, schedule or run their experiments.
 
-An experiment is submitted to a *peer* (a raftchaos server), where it becomes a *task*. An *exploration* is an
-experiment that searches for *weak spots*, the smallest sets of faults that break a service. An experiment's *load* is
+An experiment is submitted to a *peer* (a raftchaos server), where it becomes a *task*. An experiment's *load* is
 traffic that raftchaos itself sends to the service.
 """
 
@@ -60,12 +59,7 @@ With several tasks, the command returns the worst of their codes.
     "several times.",
 )
 @click.option("--together", is_flag=True, help="Start several experiments at once instead of one after another.")
-@click.option(
-    "--dry-run",
-    is_flag=True,
-    help="Only show which nodes and runs would be affected. A search for weak "
-    "spots also observes traffic for up to a minute, with its load and without any fault.",
-)
+@click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
 @client_options
 def command(
     files: tuple[Path, ...],
@@ -180,19 +174,11 @@ def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[Re
 
 def _dry_run(experiments: Sequence[Document], documents: Sequence[Document], peers: str, output: str) -> int:
     """Show what the experiments would do. Return the exit code, which is 0 only if all would be accepted."""
-    from raftchaos.cli.runner import cancel_on_signal
-    from raftchaos.cli.views.dry_run import observe_traffic, preview_parts
+    from raftchaos.cli.views.dry_run import preview_parts
 
     previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
-    observations: dict[str, TaskView] = {}
-    if any(experiment.data["spec"].get("explore") for experiment in experiments):
-        observations = call_peer(peers, lambda client: cancel_on_signal(observe_traffic(client, experiments, previews)))
-    parts = [part for preview in previews for part in preview_parts(preview, observations.get(preview.name))]
-    data: dict[str, object] = {"previews": previews}
-    if observations:
-        # The key "looks" holds the tasks that observed the traffic without injecting faults.
-        data["looks"] = list(observations.values())
-    show(output, data, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
+    parts = [part for preview in previews for part in preview_parts(preview)]
+    show(output, {"previews": previews}, *parts, *(f"[yellow]{escape(warning)}[/]" for warning in warnings))
     return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
 
 

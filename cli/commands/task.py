@@ -73,7 +73,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """
 
     async def fetch_with_findings(client: Client) -> TaskView:
-        """Fetch the task. If it searched for weak spots, add any findings that its stored summary omits."""
+        """Fetch the task. If it is a scan, add its findings."""
         return await client.with_findings(await with_task_id(client, task, client.task))
 
     view = call_peer(peers, fetch_with_findings)

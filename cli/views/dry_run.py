@@ -1,77 +1,27 @@
 """The output of `--dry-run`: where an experiment would inject its faults, and whether it would be accepted.
 
 A *run* is one step of an experiment on one node, and a *load* is traffic that raftchaos itself sends to the service.
-
-An *exploration* is an experiment that searches for the faults that break a service. For an exploration, a dry run also
-submits an *observation*: a short experiment that watches the traffic without any fault.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from raftchaos import limits
-from raftchaos.cli.runner import submit_and_wait
-from raftchaos.cli.views.output import escape, format_duration, print_note, table
-from raftchaos.cli.views.task import conditions_part, disabled_safety_nets_part, mode_suffix, pods_part, search_parts
-from raftchaos.model.explanations import explain_verdict
-from raftchaos.model.faults.proxy import EXPLORE
+from raftchaos.cli.views.output import escape, format_duration, table
+from raftchaos.cli.views.task import conditions_part, disabled_safety_nets_part, mode_suffix, pods_part
 from raftchaos.report.text import format_fault
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from raftchaos.client import Client
-    from raftchaos.model.api.tasks import PreviewAnswer, TaskView
-    from raftchaos.model.loader import Document
+    from raftchaos.model.api.tasks import PreviewAnswer
 
 ANY_NODE = "*"
 """The placeholder node of a run that is assigned to whichever node claims it first."""
-# An observation normally ends long before this. It takes longer only if other tasks are using the same proxies.
-_OBSERVATION_TIMEOUT_SECONDS = 150.0
 
 
-async def observe_traffic(
-    client: Client, experiments: Sequence[Document], previews: Sequence[PreviewAnswer]
-) -> dict[str, TaskView]:
-    """Run an observation for each exploration that would be accepted, one after another.
-
-    Returns the finished observations, keyed by the name of the exploration. If the command is interrupted, the running
-    observation is canceled.
-    """
-    observations = {}
-    for document, preview in zip(experiments, previews, strict=True):
-        if not (preview.accepted and any(step.scenario == EXPLORE for step in preview.steps)):
-            continue
-        # `preview.asked` says whether the nodes were asked if they can run the experiment. They are asked only if the
-        # user has the "operator" role.
-        nodes_were_checked = preview.asked
-        if not nodes_were_checked or (document.data["spec"].get("safety") or {}).get("requireApproval"):
-            requirement = "an approval" if nodes_were_checked else "the role operator"
-            print_note(
-                f"note: {document.name} cannot observe the traffic: observing runs as a task, which needs {requirement}"
-            )
-            continue
-        with_load = ", with its load" if preview.load else ""
-        print_note(f"{document.name}: observing traffic for up to a minute without any fault{with_load}")
-        (observations[preview.name],) = await submit_and_wait(
-            client, _submit_observation(client, document), _OBSERVATION_TIMEOUT_SECONDS, []
-        )
-    return observations
-
-
-async def _submit_observation(client: Client, exploration: Document) -> list[TaskView]:
-    """Submit an observation under a name of its own, so that it is not mistaken for the exploration in lookups."""
-    source = exploration.source_data
-    spec = {name: value for name, value in source["spec"].items() if name != "schedule"}
-    spec["explore"] = {**exploration.data["spec"]["explore"], "lookOnly": True}
-    metadata = {**source["metadata"], "name": f"look-{exploration.name}"[: limits.MAX_NAME_LENGTH].rstrip("-")}
-    return [await client.submit({**source, "metadata": metadata, "spec": spec})]
-
-
-def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -> list[RenderableType]:
-    """Return the lines and tables that describe a preview, including the results of an exploration's observation."""
+def preview_parts(preview: PreviewAnswer) -> list[RenderableType]:
+    """Return the lines and tables that describe a preview."""
     parts: list[RenderableType] = [
         f"[bold]{escape(preview.name)}[/]{mode_suffix(preview)}, not submitted",
         f"runs on {escape(', '.join(preview.targets) or 'no node')}; {_format_limits(preview)}",
@@ -102,8 +52,6 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
     for load in preview.load:
         rate_and_target = f"{load.requests_per_second:g} requests per second, {load.target}"
         parts.append(escape(f"load {load.name}, from {', '.join(load.nodes) or 'no node'}: {rate_and_target}"))
-    if observation:
-        parts += _observation_parts(observation, preview.deadline_seconds)
     for refusal in preview.refusals:
         hint = f" ({escape(refusal.hint)})" if refusal.hint else ""
         parts.append(f"[red]would be refused:[/] {escape(refusal.error)}{hint}")
@@ -112,17 +60,6 @@ def preview_parts(preview: PreviewAnswer, observation: TaskView | None = None) -
         nodes_were_checked = preview.asked
         caveat = "" if nodes_were_checked else " if the nodes can run it, which only an operator can check"
         parts.append(f"[green]would be accepted[/]{caveat}")
-    return parts
-
-
-def _observation_parts(observation: TaskView, deadline_seconds: float) -> list[RenderableType]:
-    if observation.findings is None or not observation.started_ms:
-        return [f"[yellow]it could not observe the traffic:[/] {escape(explain_verdict(observation))}"]
-    parts = search_parts(observation)
-    if (observation.findings.remaining_seconds or 0) > deadline_seconds:
-        parts.append(
-            "[yellow]that is longer than its deadline:[/] raise `deadlineSeconds`, or search fewer proxies or faults"
-        )
     return parts
 
 

@@ -1,7 +1,6 @@
 """The live progress of a task on stderr: progress bars on a terminal, and otherwise one line per change.
 
-A *task* is a submitted experiment, and a *run* is one of its steps on one node. An *exploration* is a task that
-searches for *weak spots*, the smallest sets of faults that break a service.
+A *task* is a submitted experiment, and a *run* is one of its steps on one node.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Protocol
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, raw_stream
-from raftchaos.cli.views.task import current_activity, is_uneventful_exploration, runs_of
+from raftchaos.cli.views.task import current_activity, runs_of
 from raftchaos.model.explanations import explain_run_reason, status_label
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
@@ -32,8 +31,6 @@ user typed, and a margin.
 """
 MIN_RUN_LINES = 5
 """The minimum number of lines for the bars of runs, however small the terminal is."""
-SEARCH_INTERVAL_SECONDS = 15
-"""The time between two lines that report the progress of an exploration."""
 
 
 class Display(Protocol):
@@ -53,7 +50,7 @@ def task_display() -> Iterator[Display]:
     from rich.live import Live
 
     console = Console(file=raw_stream(sys.stderr))
-    bars = BarDisplay(lambda line: console.print(escape(line), highlight=False))
+    bars = BarDisplay()
     with Live(console=console, get_renderable=bars.render, refresh_per_second=8, transient=True):
         yield bars
 
@@ -63,41 +60,12 @@ def to_stderr(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
-class ExplorationProgress:
-    """The progress of an exploration. Each weak spot is announced once, when it is found."""
-
-    def __init__(self, print_line: Callable[[str], None]) -> None:
-        self._print_line = print_line
-        self._announced_counts: dict[str, int] = {}
-
-    def update(self, view: TaskView) -> tuple[float, str] | None:
-        """Announce new weak spots, and return the progress as a fraction and as a line of text.
-
-        Returns None unless the task is a running exploration.
-        """
-        if (
-            view.exploration is None
-            or view.findings is None
-            or view.status in FINAL_TASK_STATUSES
-            or not view.started_ms
-        ):
-            return None
-        from raftchaos.report.weak_spots import describe_weak_spots, format_weak_spot, search_progress
-
-        announced_count = self._announced_counts.get(view.id, 0)
-        for spot in describe_weak_spots(view.exploration, view.findings)[announced_count:]:
-            self._announced_counts[view.id] = spot.number
-            self._print_line(format_weak_spot(spot))
-        return search_progress(view.exploration, view.findings)
-
-
 class LineDisplay:
     """A display that prints a line whenever the status of the task or of a started run changes."""
 
     def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
         self._print_line = print_line
         self._printed_statuses: dict[str, str] = {}
-        self._search = ExplorationProgress(print_line)
 
     def update(self, view: TaskView) -> None:
         """Print a line for each status that has changed."""
@@ -106,20 +74,12 @@ class LineDisplay:
             activity = current_activity(view)
             detail = f" ({activity})" if activity else ""
             self._print_if_changed("task", view.status, f"task {view.id}: {view.status}{detail}")
-        if not is_uneventful_exploration(view):
-            for step, run in runs_of(view):
-                if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
-                    continue
-                reason = f" ({explain_run_reason(run.reason)})" if run.reason else ""
-                step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
-                self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
-        if (search_progress := self._search.update(view)) and view.findings:
-            _, line = search_progress
-            # A line is printed once per interval, and also when the service receives its first request. Without that
-            # extra line, "waiting for requests" would remain the latest line until the next interval.
-            interval_number = view.findings.seconds // SEARCH_INTERVAL_SECONDS
-            has_requests = view.findings.requests > 0
-            self._print_if_changed("search", f"{interval_number} {has_requests}", line)
+        for step, run in runs_of(view):
+            if run.status in (RunStatus.PLANNED, RunStatus.GRANTED):  # The service is not affected yet.
+                continue
+            reason = f" ({explain_run_reason(run.reason)})" if run.reason else ""
+            step_label = f"step {step.index + 1}/{view.step_count} {step.name}"
+            self._print_if_changed(run.id, run.status, f"{step_label}: {run.node} {run.status}{reason}")
         if has_ended:  # The runs ended before the task, so they are printed first.
             self._print_if_changed("task", view.status, f"task {view.id}: {status_label(view.status)}")
 
@@ -132,10 +92,7 @@ class LineDisplay:
 class BarDisplay:
     """A display with a progress bar for each run. Between updates the bars advance by the local clock."""
 
-    def __init__(self, print_line: Callable[[str], None] = to_stderr) -> None:
-        """Create the display. `print_line` prints permanent lines above the bars, such as newly found weak spots."""
-        self._search = ExplorationProgress(print_line)
-        self._search_progress: tuple[float, str] | None = None
+    def __init__(self) -> None:
         self._view: TaskView | None = None
         self._peer_clock_offset_ms = 0.0
 
@@ -143,7 +100,6 @@ class BarDisplay:
         """Store the task for the next refresh."""
         if view.now_ms:
             self._peer_clock_offset_ms = view.now_ms - time.time() * 1000
-        self._search_progress = self._search.update(view)
         self._view = view
 
     def render(self) -> RenderableType:
@@ -158,11 +114,6 @@ class BarDisplay:
         if view is None:
             grid.add_row("waiting for the cluster")
             return grid
-        # An exploration's runs are planned to last until its deadline, so their bars would not reflect its progress.
-        if search_progress := self._search_progress:
-            fraction, line = search_progress
-            grid.add_row(f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(fraction))
-            return Group(grid, escape(current_activity(view) or line))
         now_ms = time.time() * 1000 + self._peer_clock_offset_ms
         grid.add_row(
             f"[bold]{escape(view.id)}[/]", colorize(view.status), progress_bar(task_progress(view, now_ms)), ""

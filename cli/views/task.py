@@ -1,8 +1,7 @@
 """The formatting of tasks: their steps, runs, probe results and verdicts.
 
 A *task* is a submitted experiment, and a *run* is one of its steps on one node. A *probe* is a repeated health check of
-the service. An *exploration* is a task that searches for *weak spots*, the smallest sets of faults that break the
-service. The *coverage* of a fault counts the requests, bytes or other units that it affected or left alone.
+the service. The *coverage* of a fault counts the requests, bytes or other units that it affected or left alone.
 
 A *part* is a line of markup or a table. A function that returns parts returns an empty list if it has nothing to show.
 """
@@ -19,7 +18,6 @@ from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import (
     FINAL_TASK_STATUSES,
-    SEARCH_ENDED,
     InterruptReason,
     TaskStatus,
     Verdict,
@@ -149,23 +147,18 @@ def task_parts(view: TaskView, report: TaskReport | None = None, *, verbose: boo
         *_approval_part(view),
         *disabled_safety_nets_part(view),
         *(_report_parts(report) if report and report.experiment else _stored_probe_parts(view)),
-        *([rows] if rows.row_count and (verbose or not is_uneventful_exploration(view)) else []),
+        *([rows] if rows.row_count else []),
     ]
     parts += pods_part(view.steps) + conditions_part(view.steps)
     # `view.shed` names the details that were dropped from the stored task to limit its size.
     if dropped_details := view.shed:
         parts.append(f"[dim]{', '.join(dropped_details)}: see `raftchaos report {escape(view.id)}`[/]")
-    return [*parts, *_assertion_parts(view), *search_parts(view), *_verdict_part(view), *diagnosis_parts(report)]
+    return [*parts, *_assertion_parts(view), *_verdict_part(view), *diagnosis_parts(report)]
 
 
 def _iteration_of(step_and_run: tuple[StepView, RunView]) -> int:
     _, run = step_and_run
     return run.iteration
-
-
-def is_uneventful_exploration(view: TaskView) -> bool:
-    """Return whether the task is an exploration whose runs are not worth showing, because none ended early."""
-    return view.exploration is not None and all(run.reason in ("", SEARCH_ENDED) for _, run in runs_of(view))
 
 
 def mode_suffix(view: TaskView | PreviewAnswer) -> str:
@@ -234,29 +227,6 @@ def diagnosis_parts(report: TaskReport | None) -> list[RenderableType]:
         parts += [f"[bold]why:[/] {escape(text)}" for text in texts]
         parts.append(f"[bold]fix:[/] {escape(advice)}")
     return parts
-
-
-def search_parts(view: TaskView) -> list[RenderableType]:
-    """Return the findings of an exploration so far."""
-    if view.exploration is None:
-        return []
-    from raftchaos.report.weak_spots import format_note, summarize_search
-
-    if (search := summarize_search(view)) is None:
-        return []
-    # `total` is a summary line, `others` are notes on faults that are not weak spots, and `risk` states how certain the
-    # findings are.
-    lines = ["", escape(search.total)]
-    for spot in search.weak_spots:
-        lines += [f"[red]{spot.number:2}[/]  [bold]{escape(spot.name)}[/] {escape(spot.effect)}"]
-        lines += [f"      {escape(spot.evidence)}"]
-    lines += [f"[yellow] ![/]  {escape(format_note(note))}" for note in search.warnings]
-    lines += ["", *(escape(format_note(note)) for note in search.others), *filter(None, [search.risk])]
-    if search.progress:
-        lines.append(escape(search.progress))
-    if search.weak_spots:
-        lines.append(f"as an experiment: `raftchaos report {escape(view.id)} --experiment 1 > weak-spot.yaml`")
-    return [*lines, ""]
 
 
 def latency_part(probes: Sequence[ProbeOutcome]) -> list[RenderableType]:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 from raftchaos.model.catalog_text import render_field_table
-from raftchaos.model.explore.spec import Explore, ExploreFault
-from raftchaos.model.faults.proxy.explore import GLOBAL_FAULT_TYPES, PER_REQUEST_TYPES
 from raftchaos.model.schema.base import SpecModel, document_fields
 from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
 from raftchaos.model.spec.assertions import Assertion
@@ -43,7 +41,7 @@ class _Section(NamedTuple):
 _SECTIONS: Final = (
     _Section(
         "spec",
-        "A document of the kind ChaosOrchestration. It needs only `steps` or `explore`. Without `steadyState`, "
+        "A document of the kind ChaosOrchestration. It needs only `steps`. Without `steadyState`, "
         "`assertions` or a `ledger`, an experiment neither passes nor fails, and only reports what clients saw.",
         OrchestrationSpec,
         """\
@@ -427,54 +425,6 @@ spec:
       durationSeconds: 30
       ramp: {parameter: probability, from: 0.01, to: 0.5, steps: 4}
 """,
-    ),
-    _Section(
-        "explore",
-        "Searches for weak spots: minimal sets of faults that break the service. Each participating request gets its "
-        "own set of faults. Every node that has one of the proxies takes part. The search ends when every set is "
-        "decided, when `safety.failedRequestsAtMost` is reached, or at the deadline. Sets that are still open then "
-        "are reported as undecided.\n\n"
-        "The entry's `traffic` probe defines a failure through `errorShareBelow` and `latency.belowMs`. It ignores "
-        "requests that were given a fault, so it ends the search only if other requests are harmed. If there is no "
-        "such probe, one is added, with the objectives of a probe of a load or of all traffic, or else "
-        "`errorShareBelow: 0.01`. Other traffic and health probes, and probes with `requestsPerSecondAbove`, have to "
-        "hold only before and after the search. If all requests take part, the same applies to the entry's probe. "
-        "Alerts and metrics see all requests, including the participating ones.\n\n"
-        "| verdict | when |\n|---|---|\n"
-        "| *failed* | there is a weak spot that `known` does not list, or other requests were harmed |\n"
-        "| *passed* | there is no such weak spot, every fault and pair was survived or never applies to a single "
-        "request, the header reached every proxy, and endpoints too rare to be searched had less than a fifth of the "
-        "requests |\n"
-        "| *inconclusive* | anything else; the verdict says what is missing |\n"
-        "| *observed* | with `lookOnly` |\n\n"
-        "If your services propagate no header, use a [scan](scan.md) instead.",
-        Explore,
-        """\
-apiVersion: raftchaos.io/v1
-kind: ChaosOrchestration
-metadata: {name: weak-spots}
-spec:
-  steadyState:
-    - name: customers are served
-      type: traffic
-      parameters: {proxy: shop}
-      expect: {errorShareBelow: 0.01, latency: {belowMs: 1000, forShare: 0.99}}
-  explore:
-    entry: shop
-    proxies: [prices, stock, payments, redis]
-    everybody: [redis]
-    known: [[payments.down]]
-  safety: {customersPercent: 5, failedRequestsAtMost: 2000, deadlineSeconds: 1800}
-""",
-    ),
-    _Section(
-        "explore: faults",
-        "One kind of fault. The search chooses the requests that get it, so it has no `proxy`, `match`, `sample`, "
-        f"`probability` or `pulse`. Single requests can get {', '.join(PER_REQUEST_TYPES)}; "
-        "proxies in `everybody` also "
-        f"{', '.join(name for name in GLOBAL_FAULT_TYPES if name not in PER_REQUEST_TYPES)}.",
-        ExploreFault,
-        "",
     ),
     _Section(
         "assertions",

@@ -466,7 +466,7 @@ class Agent:
         task = self._peer.state.tasks.get(run.task)
         if task is None or run.step >= len(task.orchestration.steps):
             return None, 0
-        return task.orchestration.steps_for_nodes[run.step], task.seed
+        return task.orchestration.steps_for_nodes[run.step], task.orchestration.seed
 
     def _spawn(self, run: RunId, coroutine: Coroutine[Any, Any, Any]) -> None:
         assert self._group is not None

@@ -1,7 +1,7 @@
 """Conversion of tasks from the replicated state into the views that the API returns.
 
-A *task* is an accepted experiment, and a *run* is one step of a task on one node. An *exploration* is a task that tries
-sets of faults to find those that break a service. A *probe* is a repeated check of the service's health.
+A *task* is an accepted experiment, and a *run* is one step of a task on one node.
+A *probe* is a repeated check of the service's health.
 
 The state holds an unfinished task in full (`Task`), but only a summary of a finished one (`FinishedTask`). Both types
 can be converted to a `TaskRow`, for lists, or to a `TaskView`, which adds the steps and runs. A summary has a size
@@ -39,10 +39,9 @@ from raftchaos.model.api.tasks import (
     TaskView,
 )
 from raftchaos.model.explanations import explain_run_reason
-from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.reasons.explanation import AnyReason
 from raftchaos.model.reasons.sentences import describe, describe_explanation
-from raftchaos.model.redaction import fault_view, redact_exploration, redact_findings
+from raftchaos.model.redaction import fault_view
 from raftchaos.model.request_names import first_url
 from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
@@ -154,19 +153,12 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
         )
         for index, step in enumerate(task.orchestration.steps)
     ]
-    view = TaskView(
+    return TaskView(
         **asdict(_unfinished_row(task, runs, now_ms)),
         steps=tuple(steps),
         now_ms=now_ms,
         is_scan=task.orchestration.is_scan,
     )
-    return _with_exploration(view, task.orchestration.explore, task.exploration_progress.findings)
-
-
-def _with_exploration(view: TaskView, exploration: Exploration | None, findings: Findings) -> TaskView:
-    if exploration is None:
-        return view
-    return replace(view, exploration=redact_exploration(exploration), findings=redact_findings(findings))
 
 
 def _step_status(runs: Sequence[Run]) -> str:
@@ -197,8 +189,7 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
         )
         for step in task.steps
     ]
-    view = TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms, is_scan=task.is_scan)
-    return _with_exploration(view, task.exploration, task.findings)
+    return TaskView(**asdict(_summary_row(task)), steps=tuple(steps), now_ms=now_ms, is_scan=task.is_scan)
 
 
 def _summary_row(task: FinishedTask) -> TaskRow:

@@ -1,8 +1,7 @@
 """The client's methods for submitting, controlling and waiting for tasks, and for streaming the cluster's events.
 
 A *peer*, also called a *node*, is one of the raftchaos processes that form the cluster. A *task* is an accepted
-experiment, and a *run* is one step of a task on one node. An *exploration* is a task that searches for combinations of
-faults that break a service.
+experiment, and a *run* is one step of a task on one node.
 """
 
 from __future__ import annotations
@@ -178,20 +177,18 @@ class TaskCalls(ClientBase):
         return await self.with_findings(view)
 
     async def with_findings(self, task: TaskView) -> TaskView:
-        """Return a finished exploration or scan, restoring any omitted findings from its report.
+        """Return a finished scan with its result, which is taken from the report if necessary.
 
-        The cluster may omit findings from a stored task to limit its size, and `task.shed` then lists the omitted
-        details. The result of a scan is kept only by the node on which it ran. The task is returned unchanged if
-        nothing is missing, or if its report is unavailable.
+        The result of a scan is kept only by the node on which it ran. The task is returned unchanged if nothing is
+        missing, or if its report is unavailable.
         """
-        lacks_findings = task.exploration is not None and bool(task.shed)
         lacks_scan_result = task.is_scan and task.scan is None and task.status is TaskStatus.COMPLETED
-        if not (lacks_findings or lacks_scan_result):
+        if not lacks_scan_result:
             return task
         try:
             return (await self.report(task.id)).task
         except RaftchaosError:
-            return task  # The task's `shed` field lists the details that are missing.
+            return task
 
     async def _signal_changes(self, task: str, after: str, changed: asyncio.Event) -> None:
         """Set `changed` at every event of the task, until the task has ended."""

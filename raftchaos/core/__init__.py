@@ -10,7 +10,6 @@ stopped, and tests need no cluster.
 - `planning` turns a submitted experiment into a *task*, and decides what each task does next. It also limits how many
   targets, such as proxies or processes, have faults at the same time.
 - `evaluation` uses the results of repeated health checks to decide whether a service stayed healthy.
-- `explore` searches for minimal sets of faults that break a service.
 - `leases` ensures that a peer's faults are reverted before the cluster declares that peer failed.
 - `stats` has the histograms and counters that are used to measure traffic.
 - `ports` defines the interfaces through which the other components of a peer call one another.

@@ -13,6 +13,5 @@ injected by the killed peer is reverted.
 - `failover` kills and restarts the leader, and measures the recovery.
 - `shop` implements the shop's services.
 - `customers` sends requests to the shop at a constant rate.
-- `explore_shop` runs a larger shop for trying out the automatic search for sets of faults that break a service.
 - `llm_stub` imitates a language model's API, for trying out faults on streamed responses.
 """

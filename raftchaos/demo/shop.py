@@ -36,9 +36,7 @@ from raftchaos.identity.certificates import create_server_certificate
 
 ITEM_COUNT = 500
 PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.
-STOCK_ATTEMPTS = 3
 PAYMENTS_TIMEOUT_SECONDS = 1.0
-BAGGAGE_HEADER = "baggage"  # Forwarded to dependencies. raftchaos uses it to choose a request's faults.
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -56,8 +54,7 @@ def create_database(path: Path) -> None:
 def payments_app(database_path: Path) -> web.Application:
     """Return the payments service, whose `GET /charge?item=N` returns the item's price, or 404 if it is unknown.
 
-    `/price` and `/stock` behave the same way, so this service can stand in for any dependency of the front service.
-    So does `POST /charges`, which the orders service calls.
+    `POST /charges`, which the orders service calls, behaves the same way.
     """
     app = web.Application()
 
@@ -80,24 +77,12 @@ def payments_app(database_path: Path) -> web.Application:
 
     app.cleanup_ctx.append(lifetime)
     app.add_routes(
-        [
-            web.post("/charges", charge),
-            *(web.get(path, charge) for path in ("/charge", "/price", "/stock")),
-            web.get("/healthz", _handle_health_check),
-        ]
+        [web.post("/charges", charge), web.get("/charge", charge), web.get("/healthz", _handle_health_check)]
     )
     return app
 
 
-def front_app(
-    payments: Sequence[str],
-    *,
-    charge_later: bool = False,
-    prices: Sequence[str] = (),
-    price_later: bool = False,
-    stock: str = "",
-    keep_alive: bool = False,
-) -> web.Application:
+def front_app(payments: Sequence[str], *, charge_later: bool = False) -> web.Application:
     """Return the front service, whose `GET /checkout?item=N` charges for an item and returns its price.
 
     It responds with 502 if both calls to the payments service fail, or with 504 if the last call times out.
@@ -105,33 +90,21 @@ def front_app(
     Args:
         payments: The addresses of the payments service, which are used in round-robin order.
         charge_later: Whether to respond with 200 even if the payments service fails or times out.
-        prices: The addresses of price services, which are tried in order before charging.
-        price_later: Whether to continue if no price service responds.
-        stock: The address of a stock service. It is tried up to three times, and its failure is tolerated.
-        keep_alive: Whether to reuse connections to the dependencies.
     """
     app = web.Application()
     payment_addresses = itertools.cycle(payments)
 
     async def lifetime(app: web.Application):  # type: ignore[no-untyped-def]  # aiohttp wants an async generator
-        # By default each request opens a new connection, as in simple shops, so connection faults affect every request.
-        connector = TCPConnector(force_close=not keep_alive, limit=0)
+        # Each request opens a new connection, as in simple shops, so connection faults affect every request.
+        connector = TCPConnector(force_close=True, limit=0)
         async with http_session(timeout=ClientTimeout(total=PAYMENTS_TIMEOUT_SECONDS), connector=connector) as session:
             app[SESSION] = session
             yield
 
     async def checkout(request: web.Request) -> web.Response:
-        if prices:
-            status, _ = await _call_dependency(request, prices, "price")
-            if status != 200 and not price_later:
-                return web.json_response({"error": "found no price"}, status=status)
-        if stock:
-            await _call_dependency(request, [stock] * STOCK_ATTEMPTS, "stock")
         # `islice` is lazy, so each attempt draws the next address only when it starts. This spreads concurrent requests
         # evenly over the addresses.
-        status, payment = await _call_dependency(
-            request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS), "charge"
-        )
+        status, payment = await _charge(request, itertools.islice(payment_addresses, PAYMENT_ATTEMPTS))
         if status == 200:
             return web.json_response({"paid": payment})
         if charge_later and status != 404:
@@ -164,20 +137,19 @@ def orders_app(payments: str) -> web.Application:
     return app
 
 
-async def _call_dependency(request: web.Request, addresses: Iterable[str], path: str) -> tuple[int, object]:
+async def _charge(request: web.Request, addresses: Iterable[str]) -> tuple[int, object]:
     """Query each address in turn about the request's item, until one succeeds.
 
     Return `(200, body)` on success. Otherwise return `(status, None)`, with the status that the customer should get for
     the last failure.
     """
     item = request.query.get("item", "0")
-    propagated_headers = [(BAGGAGE_HEADER, value) for value in request.headers.getall(BAGGAGE_HEADER, ())]
     status = 502
     for address in addresses:
         try:
             base_url = address if HTTPS_PREFIX in address else HTTP_PREFIX + address
-            url = f"{base_url}/{path}"
-            async with request.app[SESSION].get(url, params={"item": item}, headers=propagated_headers) as response:
+            url = f"{base_url}/charge"
+            async with request.app[SESSION].get(url, params={"item": item}) as response:
                 if response.status == 200:
                     return 200, await response.json()
                 status = 404 if response.status == 404 else 502

@@ -3,8 +3,7 @@
 The results are condensed versions of the API's responses, because an assistant's context window is limited. Times are
 in seconds. Field names are part of the tools' output, so they must stay stable.
 
-A *peer* is a raftchaos server, which experiments refer to as a *node*. A *halt* is an emergency stop of all faults. An
-*exploration* is an experiment that searches for the faults that break a service.
+A *peer* is a raftchaos server, which experiments refer to as a *node*. A *halt* is an emergency stop of all faults.
 """
 
 from __future__ import annotations
@@ -17,7 +16,6 @@ from raftchaos.model.api.faults import FaultTypeView
 from raftchaos.model.api.tasks import PlannedStep, PreviewAnswer, TaskRow, TaskView
 from raftchaos.model.explanations import explain_task, explain_verdict
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
-from raftchaos.report.weak_spots import summarize_search, summary_lines
 
 
 @dataclass(frozen=True)
@@ -197,8 +195,6 @@ class Task:
     """The explanation of the verdict or, until the task ends, of the task's current status."""
     progress: float
     """The completed fraction of the task, from 0 to 1."""
-    findings: list[str]
-    """The findings of an exploration so far, one per line. Task lists leave this empty."""
     diagnoses: list[str] = field(default_factory=list)
     """Why the service failed and what to change, as far as the evidence shows. Only the tool `watch` fills this in."""
 
@@ -206,9 +202,7 @@ class Task:
     def from_view(cls, view: TaskRow | TaskView) -> Task:
         ended = view.status in FINAL_TASK_STATUSES
         explanation = explain_verdict(view) if ended else explain_task(view)
-        search = summarize_search(view) if isinstance(view, TaskView) else None
-        findings = summary_lines(search) if search else []
-        return cls(view.id, view.status, ended, view.verdict or "", explanation, round(view.progress, 2), findings)
+        return cls(view.id, view.status, ended, view.verdict or "", explanation, round(view.progress, 2))
 
 
 @dataclass(frozen=True)

@@ -10,7 +10,6 @@ at `loader`.
 - `schema` is the framework for declaring and validating documents. It knows nothing about experiments.
 - `spec` declares the sections of a document, and `validation` checks the rules that span several of them.
 - `state` has the records of the replicated state: resolved experiments, tasks, runs, nodes and schedules.
-- `explore` has the specification, validation and findings of the search for faults that break a service.
 - `faults` and `probes` declare the parameters of each fault type and probe type.
 - `reasons` and `explanations` represent why a task ended as it did, and `api` has the bodies of the HTTP API.
 - `loader` has the entry points that parse, validate and resolve documents.

@@ -1,7 +1,7 @@
 """Copies of an experiment and its parts with all secrets redacted, for API responses and reports.
 
-`raftchaos.model.schema.secrets` defines how a field is declared secret. An *exploration* is an automatic search for
-faults that break a service. A *load* is a stream of requests that raftchaos itself sends.
+`raftchaos.model.schema.secrets` defines how a field is declared secret. A *load* is a stream of requests that raftchaos
+itself sends.
 """
 
 from __future__ import annotations
@@ -12,9 +12,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.model.api.tasks import FaultView
-from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.faults.proxy import EXPLORE, SCAN
+from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import probe_type
 from raftchaos.model.schema.secrets import HIDDEN, redact_secrets
@@ -25,16 +24,13 @@ from raftchaos.records.record import from_plain, to_plain
 def fault_view(type_: str, parameters: Mapping[str, Any], one_shot: bool = False) -> FaultView:
     """Return a fault as the API shows it, with its secrets redacted.
 
-    An exploration runs as an internal fault of type `EXPLORE`. That fault's parameters are omitted, because the API
-    shows the exploration separately. `one_shot` marks a fault without a duration, such as killing a process.
+    `one_shot` marks a fault without a duration, such as killing a process.
     """
-    return FaultView(type_, {} if type_ == EXPLORE else _redact_fault_parameters(type_, parameters), one_shot)
+    return FaultView(type_, _redact_fault_parameters(type_, parameters), one_shot)
 
 
 def _redact_fault_parameters(type_: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
     """Redact a fault's parameters. If the fault's plug-in is not installed here, all parameters count as secret."""
-    if type_ == EXPLORE:
-        return {"exploration": to_plain(redact_exploration(from_plain(parameters["exploration"], Exploration)))}
     if type_ == SCAN:
         return dict(parameters)
     if type_ not in FAULTS:
@@ -49,25 +45,9 @@ def redact_experiment(experiment: ResolvedOrchestration) -> ResolvedOrchestratio
     loads = (replace(load, parameters=redact_load(load.parameters)) for load in experiment.load)
     steps = tuple(map(_redact_step, experiment.steps))
     variables = dict.fromkeys(experiment.variables, HIDDEN)
-    if experiment.explore is not None:
-        experiment = replace(experiment, explore=redact_exploration(experiment.explore))
     return replace(
         experiment, steps=steps, steady_state=tuple(probes), load=tuple(loads), hooks=hooks, variables=variables
     )
-
-
-def redact_exploration(exploration: Exploration) -> Exploration:
-    """Return an exploration with the secrets of its candidate faults redacted."""
-    candidates = (
-        replace(candidate, parameters=_redact_fault_parameters(candidate.type, candidate.parameters))
-        for candidate in exploration.candidates
-    )
-    return replace(exploration, candidates=tuple(candidates))
-
-
-def redact_findings(findings: Findings) -> Findings:
-    """Return an exploration's findings without `memory`, the internal state of the search algorithm."""
-    return replace(findings, memory=b"")
 
 
 def redact_load(parameters: LoadParameters) -> LoadParameters:

@@ -14,7 +14,6 @@ which faults it could inject. Prompts and terminal output belong to `raftchaos.c
 - `dependencies` infers its dependencies from this machine's TCP sockets.
 - `clusters` detects the dependencies that redirect their clients to other servers, such as Kafka.
 - `experiments` assigns names and ports to the proxies, and generates the experiments.
-- `explore` generates a first search for weak spots, the smallest sets of faults that break the service.
 - `peer` assembles the configuration of the first peer.
 - `preflight` holds the checks of `doctor`.
 """

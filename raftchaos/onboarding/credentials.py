@@ -15,7 +15,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, unquote_plus, urlsplit
 
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.files import read_text, write_atomically
+from raftchaos.files import write_atomically
 from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.onboarding.recorded import PASSWORD_NAME, Json, RecordedRequest, path_of
 from raftchaos.probes.secret_files import secret_folder_name
@@ -145,10 +145,3 @@ def write_secrets(secret_dir: Path, url: str, values: Mapping[str, str]) -> Path
     for name, value in values.items():
         write_atomically(folder / name, value.encode())
     return folder
-
-
-def copy_secrets(secret_dir: Path, from_url: str, to_url: str) -> None:
-    """Make the secrets of one address available for requests to another, such as a proxy in front of it."""
-    files = (secret_dir / secret_folder_name(from_url)).glob("*")
-    if values := {file.name: read_text(file) for file in files}:
-        write_secrets(secret_dir, to_url, values)

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftchaos.address import DEFAULT_API, format_address, parse_address
+from raftchaos.address import DEFAULT_API, parse_address
 from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.files import absolute_path
@@ -28,8 +28,6 @@ class PlannedPeer:
     """The contents of the peer's configuration file."""
     proxies: list[PlannedProxy]
     """The proxies in front of the dependencies."""
-    entry: PlannedProxy | None = None
-    """The proxy in front of the service itself, if there is one."""
 
     @property
     def name(self) -> str:
@@ -47,8 +45,6 @@ def plan_peer(
     dependencies: Iterable[tuple[str, str]],
     config: Path,
     clusters: Set[str] = frozenset(),
-    *,
-    entry: bool = False,
 ) -> PlannedPeer:
     """Plan a peer with a proxy for each dependency, at an address that the service can reach.
 
@@ -57,7 +53,6 @@ def plan_peer(
         config: The configuration file. If it exists, its settings are kept, because the service might already be using
             the proxies that the file defines.
         clusters: The addresses of dependencies, such as Kafka, that direct their clients to further servers.
-        entry: Whether to put a proxy in front of the service too.
 
     Raises:
         UsageError: The configuration file cannot be read.
@@ -78,15 +73,12 @@ def plan_peer(
         existing_proxies,
         clusters,
     )
-    # The entry proxy only receives requests that the peer itself generates, so it listens on loopback.
-    entry_upstreams = [("service", format_address(service.host, service.port))] if entry else []
-    entry_proxies = plan_proxies(entry_upstreams, "127.0.0.1", busy_ports, [*existing_proxies, *dependency_proxies])
     proxy_configs = [
         *existing_proxy_configs,
-        *(proxy.to_config() for proxy in (*dependency_proxies, *entry_proxies) if proxy not in existing_proxies),
+        *(proxy.to_config() for proxy in dependency_proxies if proxy not in existing_proxies),
     ]
     settings = existing_settings or {**_name_settings(config), **_port_settings(busy_ports)}
-    return PlannedPeer({**settings, "proxies": proxy_configs}, dependency_proxies, *entry_proxies)
+    return PlannedPeer({**settings, "proxies": proxy_configs}, dependency_proxies)
 
 
 def _port_settings(busy_ports: Set[int]) -> dict[str, str]:

@@ -9,7 +9,7 @@ import yaml
 
 from raftchaos.model.schema.json_schema import Json, schema_of
 from raftchaos.model.schema.names import NAME_PATTERN, NAME_RULE
-from raftchaos.model.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario
+from raftchaos.model.spec.documents import API_VERSION, ChaosOrchestration, ChaosScenario, OrchestrationSpec
 from raftchaos.operator.schema import CelRules, to_structural_schema
 from raftchaos.operator.status import ResourceStatus
 
@@ -35,7 +35,7 @@ _CROSS_FIELD_RULES: Final[CelRules] = {
         "else only together with `when`": "!has(self.__else__) || has(self.when)",
         **_PODS_OR_SERVICES_RULE,
     },
-    "OrchestrationSpec": {"either steps or explore": "has(self.steps) != has(self.explore)", **_PODS_OR_SERVICES_RULE},
+    "OrchestrationSpec": _PODS_OR_SERVICES_RULE,
     "TargetPods": {
         **_COUNT_OR_PERCENT_RULE,
         "names, selector or namespace": (
@@ -81,6 +81,7 @@ def build_crds() -> list[Json]:
     orchestration = _build_crd(ChaosOrchestration, ["chaos"], _VALID_NAME_RULE | _IMMUTABLE_SPEC_RULE)
     version = orchestration["spec"]["versions"][0]
     version["schema"]["openAPIV3Schema"]["properties"]["status"] = to_structural_schema(schema_of(ResourceStatus), {})
+    _refuse_removed_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"])
     version["subresources"] = {"status": {}}
     version["additionalPrinterColumns"] = [
         {"name": name, "type": type_, "jsonPath": path, "priority": priority}
@@ -94,6 +95,21 @@ def as_yaml(documents: list[Json]) -> str:
     # The JSON round trip duplicates shared objects, which YAML would otherwise write as aliases.
     copies = json.loads(json.dumps(documents))
     return yaml.safe_dump_all(copies, sort_keys=False, width=120, allow_unicode=True)
+
+
+def _refuse_removed_fields(spec: Json) -> None:
+    """Change the schema of an experiment's spec, so that the API server names the replacement of a removed field.
+
+    The field has to be declared. The server would otherwise prune it, and the rest of the experiment would run.
+    """
+    rules = spec["x-kubernetes-validations"]
+    for name, replacement in OrchestrationSpec.removed_fields.items():
+        declaration = {"type": "object", "description": f"Removed. Use {replacement}."}
+        spec["properties"][name] = to_structural_schema(declaration, {})
+        rules.append({"rule": f"!has(self.{name})", "message": replacement})
+    # The server skips all rules if a required field is missing, so these requirements become rules too.
+    for name in spec.pop("required"):
+        rules.append({"rule": f"has(self.{name})", "message": f"the field {name} is required"})
 
 
 def _build_crd(

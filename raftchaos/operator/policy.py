@@ -86,29 +86,12 @@ def _target_namespaces(section: Spec, path: Path) -> Iterator[tuple[Path, str]]:
 
 
 def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
-    """Yield a warning of at most 120 characters for each risk that the experiment's author may have overlooked.
-
-    Some warnings concern an *exploration* (`spec.explore`), an automatic search for faults that break a service. The
-    *entry proxy* is the proxy in front of that service, and *customers* are the service's real users. An exploration
-    normally limits its faults to selected requests. A fault that cannot be limited in this way affects all customers.
-    """
-    if all(probe.is_recovery_check for probe in experiment.steady_state) and experiment.explore is None:
+    """Yield a warning of at most 120 characters for each risk that the experiment's author may have overlooked."""
+    if all(probe.is_recovery_check for probe in experiment.steady_state):
         yield "without spec.steadyState the verdict cannot say whether the service survives"
     targets_all_nodes = experiment.targets == TargetRule() and not any(step.pod_rules for step in experiment.steps)
-    if (
-        targets_all_nodes
-        and experiment.explore is None
-        and experiment.limits == SafetyLimits()
-        and experiment.mode is CoordinationMode.PARALLEL
-    ):
+    if targets_all_nodes and experiment.limits == SafetyLimits() and experiment.mode is CoordinationMode.PARALLEL:
         yield "all nodes may have faults at the same time; set spec.safety.maxNodes to limit this"
-    # With `look_only`, no faults are injected.
-    if experiment.explore is not None and not experiment.explore.look_only:
-        if experiment.explore.customers_share == 1:
-            yield "all requests at the entry proxy may get faults; set spec.safety.customersPercent to limit this"
-        # `everybody` is true for a candidate fault that affects all requests.
-        if any(candidate.everybody for candidate in experiment.explore.candidates):
-            yield "all customers get the faults of the proxies in spec.explore.everybody, one set at a time"
     if SELF_HARM in experiment.disarmed_safety_nets:
         yield "spec.safety.disarm allows faults to disconnect raftchaos peers and to fill their disks"
     for step in experiment.steps:

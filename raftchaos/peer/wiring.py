@@ -30,7 +30,6 @@ from raftchaos.agent.agent import Agent
 from raftchaos.agent.capability_check import CapabilityChecker
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.agent.explore import SearchCoordinator, TrialRelay
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
 from raftchaos.agent.lease_renewer import LeaseRenewer
@@ -154,9 +153,6 @@ class Peer:
         self.halts = LocalHalts(data_dir, peer_context)
         self.agent = Agent(peer_context, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer_context)
-        # `leader.acting` is true while this peer is the leader and has applied all entries of earlier terms.
-        self.search_coordinator = SearchCoordinator(peer_context, acting=lambda: self.leader.acting)
-        self.trial_relay = TrialRelay(peer_context, data_plane.proxy)
         self.scan_relay = ScanRelay(
             peer_context,
             data_plane.proxy,
@@ -317,8 +313,6 @@ class Peer:
                 self.agent.run(),
                 self.lease_renewer.run(),
                 self.leader.run(),
-                self.search_coordinator.run(),
-                self.trial_relay.run(),
                 self.scan_relay.run(),
                 self.scheduler.run(),
                 self.pod_replacements.run(),

@@ -24,7 +24,6 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from multidict import CIMultiDict
 
 from raftchaos.http_client import NoResponseError, describe_connect_error, http_session
-from raftchaos.model.explore.findings import PROBE_HEADER
 from raftchaos.model.http_requests import RequestPlan
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import WebParameters
@@ -76,7 +75,6 @@ PROBE_HEADERS: Final[Mapping[str, str]] = {
     # Ask for an uncompressed response, because a compressed body can expand to a thousand times its size.
     "Accept-Encoding": "identity",
     "User-Agent": "raftchaos",
-    PROBE_HEADER: "1",
 }
 """The default headers of a probe's requests."""
 

@@ -25,7 +25,7 @@ keeps extending the lease through the control socket. When the lease expires, th
 itself and continues to relay traffic.
 
 The subpackages are `control` (the control socket and supervision), `runtime` (sockets and timers), `engine`,
-`protocols`, `calls`, `tls`, `faults`, `explore` and `stats`. DESIGN.md gives the reasons for the design.
+`protocols`, `calls`, `tls`, `faults` and `stats`. DESIGN.md gives the reasons for the design.
 
 This module imports nothing, so that other processes can import `raftchaos.proxy.control` without loading the rest of
 the package.

@@ -14,11 +14,8 @@ The formats share these modules:
 - `tables`: the tables of what clients saw, and of the calls to each dependency. The command line shows them too.
 - `diagnosis` derives from the evidence why a service failed, and `diagnosis_text` words the result.
 - `advice`: the suggested next steps for each verdict. `fixes`: how to fix each kind of weakness of a service.
-- `weak_spots`: the text that describes the results of a search for *weak spots*, the minimal sets of faults that break
-  a service. The command line, the web console and the MCP server use this module too.
 
-`regression` generates an experiment that reproduces one weak spot without searching for it again. The package
-`scan` has the same formats for the report of a scan.
+The package `scan` has the same formats for the report of a scan.
 """
 
 from __future__ import annotations

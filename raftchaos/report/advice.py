@@ -3,7 +3,7 @@
 How to fix the service is the subject of `raftchaos.report.fixes`.
 
 A *task* is a submitted experiment. Its *steady state* is the set of health checks (*probes*) that the service must
-pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break a service.
+pass.
 """
 
 from __future__ import annotations
@@ -37,16 +37,6 @@ _ADVICE_FOR_JOBS: Final = {
     "refusal": "Make the producer reconnect after an error.",
 }
 """The advice for a failed job ledger, keyed by the fact of its reason that shows the defect."""
-_SERVICE_CATEGORIES: Final = (
-    ReasonCategory.ASSERTION,
-    ReasonCategory.UNDECIDED,
-    ReasonCategory.STEADY_STATE,
-    ReasonCategory.UNHEALTHY_BASELINE,
-)
-"""The reason categories that concern the service under test rather than the search itself.
-
-A search that ends for such a reason gets the same advice as any other experiment.
-"""
 
 
 class Advice(NamedTuple):
@@ -60,28 +50,12 @@ class Advice(NamedTuple):
 def advice_for(report: TaskReport) -> list[Advice]:
     """Return the suggested next steps for a report."""
     task = report.task
-    search = report.search
     if task.is_scan and task.status is not TaskStatus.REVERT_FAILED:
         return [Advice("This scan has no stored result. Run the scan again.")]
-    if search is None or task.status is TaskStatus.REVERT_FAILED:
-        return _general_advice(report)
-    if search.weak_spots:
-        return [
-            Advice(
-                "Save an experiment for each weak spot, by its number. It fails until the weak spot is fixed.",
-                f"raftchaos report {task.id} --experiment 1 > weak-spot.yaml",
-            ),
-            Advice("List accepted weak spots in explore.known. Then search again: one weak spot can hide others."),
-        ]
-    if task.verdict is Verdict.PASSED:
-        return [Advice("Search again after each release.", "raftchaos run FILE --report report.xml")]
-    if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED) or task.reason_category in _SERVICE_CATEGORIES:
-        return _general_advice(report)
-    return [Advice("See what the search can reach, and how long it needs.", "raftchaos run FILE --dry-run")]
+    return _advice_for_outcome(report)
 
 
-def _general_advice(report: TaskReport) -> list[Advice]:
-    """Return the advice that does not depend on the findings of a search."""
+def _advice_for_outcome(report: TaskReport) -> list[Advice]:
     task = report.task
     rerun = Advice("Then run the same experiment again and compare.", f"raftchaos task rerun {task.id}")
     if task.status is TaskStatus.REVERT_FAILED:

@@ -80,14 +80,9 @@ class _Evidence(NamedTuple):
 
 
 def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
-    """Return the diagnoses of a failed task, the most important first. Searches and scans have none."""
+    """Return the diagnoses of a failed task, the most important first. Scans have none."""
     task = report.task
-    if (
-        task.verdict is not Verdict.FAILED
-        or task.status is TaskStatus.REVERT_FAILED
-        or task.exploration
-        or task.is_scan
-    ):
+    if task.verdict is not Verdict.FAILED or task.status is TaskStatus.REVERT_FAILED or task.is_scan:
         return ()
     all_diagnoses = (
         diagnosis for client in _failed_clients(report) for diagnosis in _diagnose(_gather_evidence(report, client))

@@ -1,7 +1,7 @@
 """Render the report of a task (a submitted experiment) as a self-contained HTML page.
 
 A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
-must pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break the service.
+must pass.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 import msgspec
 import yaml
 
-from raftchaos.model.api.report import NoteKind, ProbeState, ReportedProbe, SearchNote, TaskReport
+from raftchaos.model.api.report import ProbeState, ReportedProbe, TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import charts, tables
@@ -26,13 +26,6 @@ _NOT_REACHED: Final = "notReached"
 """The status of a step that never began."""
 _MAX_EXPANDED_RUNS: Final = 6
 """A table with more runs than this is collapsed, so that it does not hide the sections below it."""
-_NOTE_STYLES: Final = {
-    **dict.fromkeys((NoteKind.RETRIES, NoteKind.WAITS, NoteKind.NOT_SEARCHED), ("!", Verdict.INCONCLUSIVE)),
-    **dict.fromkeys((NoteKind.UNDECIDED, NoteKind.OPEN), ("?", Verdict.INCONCLUSIVE)),
-    **dict.fromkeys((NoteKind.NEVER_TOGETHER, NoteKind.KNOWN, NoteKind.OUTLOOK), ("–", Verdict.OBSERVED)),
-    NoteKind.HELD: ("✓", Verdict.PASSED),
-}
-"""For each kind of note, its symbol and the verdict whose color is used to display it."""
 _PROBE_LEGEND: Final = [
     fragment
     for state, label in charts.PROBE_STATE_LABELS.items()
@@ -85,40 +78,7 @@ def _header(report: TaskReport) -> Iterable[Markup | None]:
         "Faults stopped": report_text.format_time_to_stop(report),
         "Recovered after": report_text.format_duration(recovered_ms / 1000) if recovered_ms else "",
     }
-    if task.exploration:
-        facts["What was broken"] = report_text.format_names([*map(str, task.exploration.candidates)])
     yield definition_list(facts)
-
-
-def _weak_spots_section(report: TaskReport) -> Markup | None:
-    if report.search is None:
-        return None
-    search = report.search
-    spots = [
-        tag("li", tag("b", spot.name), f" {spot.effect}", tag("p", spot.evidence, class_="hint"))
-        for spot in search.weak_spots
-    ]
-    notes = [_note_item(note) for note in (*search.warnings, *search.others)]
-    return section(
-        "Weak spots",
-        tag("p", report_text.as_sentence(search.total)),
-        tag("ol", *spots, class_="spots") if spots else None,
-        tag("ul", *notes, class_="signs") if notes else None,
-        tag("p", search.risk, class_="hint") if search.risk else None,
-    )
-
-
-def _note_item(note: SearchNote) -> Markup:
-    """Return the list item for a note (a search result other than a weak spot), with its symbol and its advice."""
-    symbol, verdict = _NOTE_STYLES[note.kind]
-    children = [
-        tag("b", symbol, aria_hidden="true"),
-        tag("strong", *with_code_spans(note.subject)),
-        *with_code_spans(f": {note.text}."),
-    ]
-    if note.advice:
-        children += [" ", tag("span", *with_code_spans(report_text.as_sentence(note.advice)), class_="hint")]
-    return tag("li", *children, class_=verdict)
 
 
 def _diagnoses_section(report: TaskReport) -> Markup | None:
@@ -310,7 +270,6 @@ def _experiment_section(report: TaskReport) -> Markup:
 
 
 _SECTIONS: Final = (
-    _weak_spots_section,
     _diagnoses_section,
     _clients_section,
     _assertions_section,

@@ -1,8 +1,6 @@
 """Render the reports of experiments as JUnit XML, for the test pages of GitLab, Jenkins and other CI servers.
 
-There is one test case for the verdict, and one for each assertion, step, probe and weak spot. A *probe* is a health
-check. A *weak spot* is a minimal set of faults that breaks the service, and a *search* is an experiment that looks for
-weak spots.
+There is one test case for the verdict, and one for each assertion, step and probe. A *probe* is a health check.
 
 A test case contains a `failure` element if it failed, `error` if it was inconclusive, and `skipped` if it did not run.
 An experiment without a report gets a suite too, so that a CI page never shows only the experiments that ran.
@@ -11,20 +9,19 @@ An experiment without a report gets a suite too, so that a CI page never shows o
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
 from xml.etree import ElementTree as XML
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.model.api.report import NoteKind, ReportedProbe, TaskReport
+from raftchaos.model.api.report import ReportedProbe, TaskReport
 from raftchaos.model.api.tasks import StepView
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.model.state.runs import RunStatus
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.report import tables
 from raftchaos.report import text as report_text
-from raftchaos.report.weak_spots import format_note
 
 _INVALID_XML_CHARACTERS: Final = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 ELEMENT_BY_VERDICT: Final = {Verdict.FAILED: "failure", Verdict.INCONCLUSIVE: "error"}
@@ -65,7 +62,6 @@ def _report_suite(report: TaskReport) -> XML.Element:
     task = report.task
     cases = [
         build_case("verdict", "experiment", (task.ended_ms - task.submitted_ms) / 1000, _verdict_outcome(report)),
-        *_search_cases(report),
         *(build_case(probe.name, "steady state", 0.0, _probe_outcome(report, probe)) for probe in report.probes),
         *(
             build_case(
@@ -116,27 +112,6 @@ def build_suite(experiment: str, cases: Sequence[XML.Element], output_lines: Seq
     if output_lines:
         XML.SubElement(suite, "system-out").text = "\n".join(output_lines)
     return suite
-
-
-def _search_cases(report: TaskReport) -> Iterator[XML.Element]:
-    """Yield a test case for each weak spot of a search, and for each of its notes (warnings and other results).
-
-    The name of a weak spot is stable, so that a CI server can track it across builds.
-    """
-    if report.search is None:
-        return
-    for spot in report.search.weak_spots:
-        command = f"raftchaos report {report.task.id} --experiment {spot.number}"
-        message = f"{spot.name} {spot.effect}: {spot.evidence}. `{command}` writes an experiment that reproduces it"
-        yield build_case(spot.name, "weak spots", 0.0, ("failure", message))
-    for note in (*report.search.warnings, *report.search.others):
-        is_skipped = note.kind not in (NoteKind.HELD, NoteKind.RETRIES, NoteKind.WAITS, NoteKind.OUTLOOK)
-        case = build_case(
-            note.subject, f"search.{note.kind}", 0.0, ("skipped" if is_skipped else "", format_note(note))
-        )
-        if not is_skipped:
-            XML.SubElement(case, "system-out").text = format_note(note)
-        yield case
 
 
 def build_case(name: str, group: str, seconds: float, outcome: tuple[str, str]) -> XML.Element:

@@ -1,7 +1,7 @@
 """Render the report of a task (a submitted experiment) as Markdown, for a pull request or a wiki.
 
 A *run* is one step of the task on one node. The *steady state* is the set of health checks (*probes*) that the service
-must pass. A *search* is a task that looks for *weak spots*, the minimal sets of faults that break the service.
+must pass.
 """
 
 from __future__ import annotations
@@ -10,12 +10,11 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from raftchaos.model.api.report import SearchSummary, TaskReport
+from raftchaos.model.api.report import TaskReport
 from raftchaos.model.explanations import explain_run_reason
 from raftchaos.report import tables
 from raftchaos.report import text as report_text
 from raftchaos.report.advice import advice_for
-from raftchaos.report.weak_spots import format_note
 
 _SPECIAL_CHARACTERS: Final = re.compile(r"([\\`*_{}\[\]<>#|~&])")
 
@@ -31,8 +30,6 @@ def _lines(report: TaskReport) -> Iterator[str]:
     yield from ("", f"**{escape(report_text.headline(report))}**")
     if task.description:
         yield from ("", escape(task.description))
-    if report.search:
-        yield from _search_lines(report.search)
     if report.diagnoses:
         yield from ("", "## Why it failed", "")
         for diagnosis in report.diagnoses:
@@ -90,23 +87,6 @@ def _totals_lines(title: str, table: tables.Table) -> Iterator[str]:
         yield from table_lines(table.headers, table.rows)
         for note in table.notes:
             yield from ("", escape(note))
-
-
-def _search_lines(search: SearchSummary) -> Iterator[str]:
-    yield from ("", "## Weak spots", "", escape(report_text.as_sentence(search.total)))
-    if search.weak_spots:
-        yield ""
-    for spot in search.weak_spots:
-        yield (
-            f"{spot.number}. **{escape(spot.name)}** {escape(spot.effect)}. "
-            f"{escape(report_text.as_sentence(spot.evidence))}"
-        )
-    for title, notes in (("Warnings", search.warnings), ("Other faults and pairs", search.others)):
-        if notes:
-            yield from ("", f"## {title}", "")
-            yield from (f"- {escape_outside_code(format_note(note))}" for note in notes)
-    if search.risk:
-        yield from ("", search.risk)
 
 
 def table_lines(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> Iterator[str]:

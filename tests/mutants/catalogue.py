@@ -179,7 +179,7 @@ MUTANTS = (
     ),
     Mutant(
         "a one-shot fault that may have happened is not repeated",
-        "core.fsm.progress:_ordinary_slot_state",
+        "core.fsm.progress:slot_state",
         "may_have_happened",
         "unit/core/test_core_parts.py",
     ),
@@ -622,28 +622,6 @@ MUTANTS = (
         "unit/console/test_console_server.py",
         "self._link_expiry[code] < self._now()",
     ),
-    # ---- a search affects only the requests in its trials
-    Mutant(
-        "trial tokens from outside are removed",
-        "proxy.explore.ingress:SearchEntry.admit",
-        "remove_tokens",
-        "unit/proxy/test_explore_entry.py",
-        "head = request.head",
-    ),
-    Mutant(
-        "the entry proxy stops issuing trials when they expire",
-        "proxy.explore.ingress:SearchEntry.admit",
-        "_expires_at",
-        "unit/proxy/test_explore_entry.py",
-        "True",
-    ),
-    Mutant(
-        "the faults of a trial expire",
-        "proxy.faults.explore:Explore.active_parts",
-        "_expires_at",
-        "unit/proxy/test_explore_faults.py",
-        "True",
-    ),
     # ---- scans
     Mutant(
         "the faults of a scan expire",
@@ -889,12 +867,6 @@ MUTANTS = (
         "core.planning.modes:_plan_attempts",
         "_waits_for_health",
         JUDGED,
-    ),
-    Mutant(
-        "a search passes only if it leaves no gaps",
-        "core.explore.verdict:_verdict_without_weak_spots",
-        "gaps",
-        "unit/core/test_exploration_tasks.py",
     ),
     # ---- preconditions
     Mutant(

@@ -16,7 +16,6 @@ from raftchaos import limits
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.agent.explore import SearchCoordinator, TrialRelay
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.leader import Leader
 from raftchaos.agent.lease_renewer import LeaseRenewer
@@ -37,7 +36,6 @@ from raftchaos.errors import RaftchaosError, Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.model.faults.proxy import EXPLORE
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.resolved import ResolvedOrchestration
 from raftchaos.peer.api_backend import PeerBackend
@@ -191,7 +189,7 @@ class PeerProcess:
         self.reaper = ReaperLink(machine, self)
         host = Host(proxy=self.proxy, data_dir=machine.folder)
         faults = {
-            **{name: build_fault(host, name) for name in sorted({*PROXY_FAULT_TYPES, EXPLORE})},
+            **{name: build_fault(host, name) for name in sorted(PROXY_FAULT_TYPES)},
             BURN: BurnFault(machine),
             STRIKE: StrikeFault(machine),
         }
@@ -212,8 +210,6 @@ class PeerProcess:
         self.halts = LocalHalts(machine.folder, peer)
         self.agent = Agent(peer, lease=self.lease_renewer.lease, executor=self.executor, halts=self.halts)
         self.leader = Leader(peer)
-        self.search_coordinator = SearchCoordinator(peer, acting=lambda: self.leader.acting)
-        self.trial_relay = TrialRelay(peer, self.proxy)
         self.membership = MembershipManager(peer)
         self.scheduler = Scheduler(peer, acting=lambda: self.leader.acting, resolve_pods=_without_pods)
         self.sample_reporter = SampleReporter(
@@ -274,8 +270,6 @@ class PeerProcess:
                 self.lease_renewer.run(),
                 self.leader.run(),
                 self.membership.run(),
-                self.search_coordinator.run(),
-                self.trial_relay.run(),
                 self.scheduler.run(),
                 self.sample_reporter.run(),
                 self._join_and_register(),

@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from raftchaos import limits
-from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import ProxyUnavailable
@@ -219,11 +218,6 @@ class ProxyLink:
     async def forget(self, run: str) -> None:
         """Drop the counters."""
         self._effects.pop(run, None)
-
-    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Send an assignment to the data plane and return its trial report."""
-        report: TrialReport = await self._request(lambda process: process.dealt(key_prefix, assignment))
-        return report
 
     async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Do nothing, since a simulated machine's proxies are fixed."""

@@ -24,7 +24,6 @@ _SERVICE_PORTS = ("8080", "9000", "9001", "9101")
 _STORE_AND_PROXY_PORTS = ("5432", "15432", "6379", "16379", "7000", "7100", "9092", "19092")
 DOCUMENTED_PORTS = _PEER_PORTS + _SERVICE_PORTS + _STORE_AND_PROXY_PORTS
 LONG_RUNNING_COMMANDS = (
-    "raftchaos demo --shop ",
     "raftchaos peer ",
     "python3 -m http.server ",
     "python3 -m raftchaos.demo.",
@@ -129,10 +128,7 @@ def start_and_wait(terminal: UserTerminal, line: str) -> None:
         line += " --listen 127.0.0.1:7480 --raft-listen 127.0.0.1:7481"
     terminal.start(line)
     listen = re.search(r" --listen (\S+)", line)
-    if "--shop" in line:
-        log = terminal.folder / f"{len(terminal.endless) - 1}.log"
-        wait_until(lambda: "the shop is open" in log.read_text(), 90, f"{line} has opened it")
-    elif listen:
+    if listen:
         address = terminal.here(listen[1])
         wait_until(lambda: responds_ok(address, "/readyz"), 30, f"{line} is ready")
     else:

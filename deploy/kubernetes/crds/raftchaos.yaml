@@ -1068,106 +1068,6 @@ spec:
                     message: else only together with `when`
                   - rule: '!has(self.targetPods) || !has(self.targetServices)'
                     message: targetPods or targetServices, not both
-              explore:
-                description: 'Alternative to steps: a search for the smallest sets of faults that break the service, {entry,
-                  proxies, …}.'
-                type: object
-                required:
-                - entry
-                - proxies
-                properties:
-                  entry:
-                    description: The proxy in front of the service. It selects the requests that take part, and sees whether
-                      they were served.
-                    type: string
-                  proxies:
-                    description: The proxies in front of the service's dependencies, where faults are injected.
-                    type: array
-                    minItems: 1
-                    maxItems: 64
-                    x-kubernetes-list-type: set
-                    items:
-                      type: string
-                  faults:
-                    description: The faults to try at each proxy, as {name, type, parameters}; if omitted, `down` (http_error
-                      with status 503) and `slow` (latency of 3000 ms).
-                    type: array
-                    minItems: 1
-                    maxItems: 16
-                    items:
-                      description: A kind of fault that an exploration tries at its proxies.
-                      type: object
-                      required:
-                      - type
-                      - name
-                      properties:
-                        type:
-                          description: A fault type, see `raftchaos fault types`.
-                          type: string
-                          minLength: 1
-                        parameters:
-                          description: Parameters of the fault.
-                          type: object
-                          maxProperties: 64
-                          x-kubernetes-preserve-unknown-fields: true
-                        name:
-                          description: Name of the fault in findings, such as `down`; unique within the search.
-                          type: string
-                          pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
-                          minLength: 1
-                          maxLength: 63
-                        proxies:
-                          description: The proxies at which this fault is tried; if omitted, all of `explore.proxies`.
-                          type: array
-                          maxItems: 64
-                          x-kubernetes-list-type: set
-                          items:
-                            type: string
-                  atOnce:
-                    description: Maximum number of faults in a weak spot, 1 to 3; default 2.
-                    type: integer
-                    default: 2
-                    minimum: 1
-                    maximum: 3
-                  identity:
-                    description: The header that services copy into their own requests; default baggage. If they propagate
-                      no header, use `raftchaos scan` instead.
-                    type: string
-                    default: baggage
-                  everybody:
-                    description: The members of `proxies` whose requests cannot carry the `identity` header, such as Redis
-                      or SQL. Their faults affect all requests, one set at a time, and reset_peer replaces http_error there.
-                    type: array
-                    maxItems: 64
-                    x-kubernetes-list-type: set
-                    items:
-                      type: string
-                  known:
-                    description: Accepted weak spots, each a list of PROXY.FAULT, as `[[payments.down]]`. They are not tried,
-                      and do not fail the task.
-                    type: array
-                    maxItems: 200
-                    items:
-                      type: array
-                      minItems: 1
-                      maxItems: 3
-                      items:
-                        type: string
-                        maxLength: 256
-                  errorTexts:
-                    description: A response at the entry proxy counts as failed if its beginning or its redirect URL contains
-                      one of these strings.
-                    type: array
-                    maxItems: 16
-                    items:
-                      type: string
-                      minLength: 1
-                      maxLength: 256
-                  lookOnly:
-                    description: 'Dry run: inject no faults, and only report which proxies the header reaches and which of
-                      them a single request uses together; default false. A dry run skips probes, assertions and hooks.'
-                    type: boolean
-                    default: false
               hooks:
                 description: Actions that run before the first fault or at the end of the task.
                 type: array
@@ -1333,23 +1233,9 @@ spec:
                     maximum: 100
                     minimum: 0
                     exclusiveMinimum: true
-                  customersPercent:
-                    description: 'For a search (`explore`): maximum percentage of the requests at the entry proxy that may
-                      take part, above 0, at most 100; if omitted, 5, or 100 if the experiment has a `load`.'
-                    type: number
-                    maximum: 100
-                    minimum: 0
-                    exclusiveMinimum: true
-                  failedRequestsAtMost:
-                    description: 'For a search: the search ends once its faults have made this many requests fail; if omitted,
-                      2000.'
-                    type: integer
-                    minimum: 1
-                    maximum: 1000000000
                   deadlineSeconds:
                     description: Time limit for the task, in seconds, at most a week; default 3600. A task that takes longer
-                      is stopped, and its faults are reverted. For a search, the limit is at most a day, and reaching it is
-                      a normal end.
+                      is stopped, and its faults are reverted.
                     type: number
                     default: 3600.0
                     maximum: 604800.0
@@ -1568,11 +1454,17 @@ spec:
                   x-kubernetes-validations:
                   - rule: '!has(self.count) || !has(self.percent)'
                     message: count or percent, not both
+              explore:
+                description: Removed. Use steps instead of explore; to find weaknesses automatically, run `raftchaos scan`.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
             x-kubernetes-validations:
-            - rule: has(self.steps) != has(self.explore)
-              message: either steps or explore
             - rule: '!has(self.targetPods) || !has(self.targetServices)'
               message: targetPods or targetServices, not both
+            - rule: '!has(self.explore)'
+              message: steps instead of explore; to find weaknesses automatically, run `raftchaos scan`
+            - rule: has(self.steps)
+              message: the field steps is required
           status:
             description: The state of the experiment, mirrored from its task in the raftchaos cluster.
             type: object

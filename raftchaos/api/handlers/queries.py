@@ -16,7 +16,7 @@ from aiohttp import web
 from raftchaos import limits
 from raftchaos.api.context import MAX_RAFT_INDEX, Context, json_response, read_state
 from raftchaos.api.requests import int_parameter
-from raftchaos.api.task_views import find_task, finished_task_view, page_of_tasks
+from raftchaos.api.task_views import find_task, page_of_tasks
 from raftchaos.api.views import (
     EnvelopeFields,
     envelope,
@@ -28,7 +28,6 @@ from raftchaos.api.views import (
     status_view,
 )
 from raftchaos.core.fsm.callers import CALLER
-from raftchaos.core.fsm.task_summary import decode_summary
 from raftchaos.core.ports.api_backend import PeerHealth
 from raftchaos.core.stats.operations import sort_by_requests
 from raftchaos.errors import NotFound
@@ -76,17 +75,7 @@ async def task(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a task with its steps and runs."""
     read = await read_state(context, request)
     view = find_task(read.state, request.match_info["id"], context.now_ms())
-    # An exploration is an automatic search for faults that break a service. The replicated state keeps only a summary
-    # of a finished task, and the summary is usually too small for all findings. `view.shed` lists the omitted details.
-    # Read them from this node's own record of the task.
-    if view.exploration is not None and view.shed:
-        record = await context.services.records.read(view.id)
-        view = finished_task_view(
-            decode_summary(read.state.finished_tasks[view.id]),
-            record.task_with_runs if record else None,
-            context.now_ms(),
-        )
-    elif view.is_scan and view.id in read.state.finished_tasks:
+    if view.is_scan and view.id in read.state.finished_tasks:
         record = await context.services.records.read(view.id)
         view = msgspec.structs.replace(view, scan=record.scan if record else None)
     return json_response(msgspec.structs.replace(view, **read.envelope))

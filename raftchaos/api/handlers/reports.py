@@ -56,7 +56,6 @@ from raftchaos.report import render_reports
 from raftchaos.report.diagnosis import diagnose
 from raftchaos.report.diagnosis_text import describe_diagnosis
 from raftchaos.report.scan.summary import scan_report_of
-from raftchaos.report.weak_spots import summarize_search
 
 LOGGER = logging.getLogger(__name__)
 _PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.
@@ -262,7 +261,6 @@ def _assemble_report(
             ReportedNode(record.node, record.version) for record in sorted(records, key=lambda record: record.node)
         ),
         missing=tuple(MissingNode(node, reason) for node, reason in sorted(missing_reasons.items())),
-        search=summarize_search(task),
         scan=scan_report_of(task),
     )
     return replace(evidence, diagnoses=tuple(map(describe_diagnosis, diagnose(evidence))))

@@ -13,7 +13,6 @@ import {
   Table,
 } from "./components.jsx";
 import { Operations } from "./proxies.jsx";
-import { Exploration } from "./exploration.jsx";
 import { Scan } from "./scan.jsx";
 import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
 import { useHasRole } from "./session.js";
@@ -88,7 +87,6 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
   return (
     <>
       {report?.diagnoses?.length > 0 && <Diagnoses diagnoses={report.diagnoses} />}
-      {report?.search && <Exploration task={report.task} search={report.search} />}
       {report && <Clients report={report} />}
       <Card title="What happened when" class="timeline">
         {report ? (
@@ -169,9 +167,7 @@ function Verdict({ task, report }) {
   const { staleSinceMs } = useContext(Connectivity);
   const { brokeIn, verdict } = task;
   const ended = hasEnded(task);
-  const progressText =
-    STATUS_EXPLANATIONS[task.status] ??
-    (report?.search?.progress ? capitalize(report.search.progress) : describeCurrentStep(task));
+  const progressText = STATUS_EXPLANATIONS[task.status] ?? describeCurrentStep(task);
   const conclusion = report?.scan?.summary ?? (report?.sentence && `${capitalize(report.sentence)}.`);
   const stalePrefix = staleSinceMs > 0 && !ended ? `As of ${formatTime(staleSinceMs)}: ` : "";
   let headline;

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from raftchaos.core.apply import access, explore, halts, nodes, outbox, runs, scans, schedules, tasks
+from raftchaos.core.apply import access, halts, nodes, outbox, runs, scans, schedules, tasks
 from raftchaos.core.apply.transaction import EntryContext, Transaction
 from raftchaos.core.fsm import commands, results
 from raftchaos.core.fsm.commands import Command
@@ -43,8 +43,6 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.WindDownTask: tasks.wind_down_task,
     commands.RecordBaselines: tasks.record_baselines,
     commands.RecordStepEvaluation: tasks.record_step_evaluation,
-    commands.RecordFindings: explore.record_findings,
-    commands.EndSearch: explore.end_search,
     commands.FinishScan: scans.finish_scan,
     commands.AbandonScan: scans.abandon_scan,
     commands.WatchRecovery: tasks.watch_recovery,

@@ -193,7 +193,7 @@ def run_finished(transaction: Transaction, command: commands.RunFinished) -> Com
         was_stopped_by_cluster = run.status is RunStatus.REVERTING and run.reason
         if was_stopped_by_cluster and status in (RunStatus.INTERRUPTED, RunStatus.DONE):
             reason = run.reason
-        if status is RunStatus.INTERRUPTED and reason in run_reasons.NORMAL_ENDS and run.active_ms:
+        if status is RunStatus.INTERRUPTED and reason == run_reasons.SCAN_FINISHED and run.active_ms:
             status = RunStatus.SUCCEEDED
         transaction.transition_run(run, command.kind, status, reason=reason, effects=effects)
         return results.ok()

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.apply.transaction import Transaction
 from raftchaos.core.evaluation.verdict import conclude, first_failure
-from raftchaos.core.explore.verdict import conclude_search
 from raftchaos.core.fsm import commands, results, run_reasons, task_summary
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.results import CommandResult
@@ -430,9 +429,7 @@ def stop_runs(transaction: Transaction, task: str, cause: str, reason: str) -> N
 def finish(transaction: Transaction, task: Task, cause: str, evaluation: Evaluation = _EMPTY_EVALUATION) -> TaskStatus:
     """Move a task whose runs have all ended to the history, and return its final status."""
     progress = Progress(task, transaction.runs_of(task.id))
-    conclusion = (
-        conclude(progress, evaluation) if task.orchestration.explore is None else conclude_search(progress, evaluation)
-    )
+    conclusion = conclude(progress, evaluation)
     hook_failures = [
         EndHookFailed(task.orchestration.hooks[call.hook].action.name, call.failure)
         for call in task.hook_calls

@@ -35,11 +35,10 @@ REMOVE = commands.RemoveNode.kind
 
 EVALUATE_STEP = commands.RecordStepEvaluation.kind
 """The command that records the evaluation of a step."""
-END_SEARCH = commands.EndSearch.kind
 FINISH_SCAN = commands.FinishScan.kind
 ABANDON_SCAN = commands.AbandonScan.kind
 
-STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, END_SEARCH, ABANDON_SCAN)
+STOPPING_CAUSES = (CANCEL, PAUSE, WIND_DOWN, HALT, EVALUATE_STEP, ABANDON_SCAN)
 """The commands that can stop a task's runs: they skip the planned runs and revert the live ones."""
 
 

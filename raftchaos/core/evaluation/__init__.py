@@ -29,6 +29,5 @@ The main modules, in the order in which data flows:
 - `reach`: whether the faults on dependencies reached the judged requests.
 
 `assertions` evaluates a task's assertions, with the help of `retry_analysis` and `write_audit`. `bisection` finds the
-strength at which a fault breaks a service. `paired_test` confirms that a set of faults found by the automatic search
-really breaks the service.
+strength at which a fault breaks a service.
 """

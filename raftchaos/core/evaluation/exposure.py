@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.core.stats.active_intervals import active_ms, common_pulse, merge_intervals
-from raftchaos.model.faults.proxy import EXPLORE, PROXY_FAULTS
+from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.reasons.base import NameSample
 from raftchaos.model.reasons.steady_state import (
     ErrorsOutsideFaults,
@@ -27,7 +27,6 @@ from raftchaos.model.reasons.steady_state import (
     NoProbeRanDuringFaults,
     NotCheckedDuringFaults,
     ProxyFaultExposure,
-    SearchExposure,
 )
 from raftchaos.model.state.evaluation import StoredProbeSummary
 from raftchaos.model.state.resolved import ProbePhase, ResolvedStep
@@ -124,8 +123,6 @@ def errors_outside_faults(probe_summaries: Iterable[StoredProbeSummary]) -> Erro
 def _step_exposure(step: ResolvedStep, runs: Sequence[Run], now_ms: int = 0) -> Exposure:
     duration_ms = _duration_ms([step], runs, now_ms)
     fault_types = sorted({fault.type for fault in step.faults})
-    if fault_types == [EXPLORE]:
-        return SearchExposure(duration_ms)
     # Read the proxy names from the fault's parameters, because a finished run no longer records its targets.
     common_parameters = step.faults[0].common  # The parameters that every type of fault has.
     # `calls` is an external host. If it is set, the fault affects the calls to that host.

@@ -52,7 +52,7 @@ If the faults of such a run had no effect, the run's `reason` says why.
 """
 _CUT_SHORT_REASONS: Final = (run_reasons.PAUSED, run_reasons.NODE_DRAINED)
 """The reasons for which a run of a one-shot fault ends without waiting until its target is serving again."""
-_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE, run_reasons.EXPLORATION_ENDED)
+_EARLY_END_REASONS: Final = (*_CUT_SHORT_REASONS, run_reasons.STAGE_BROKE_SERVICE)
 """The reasons with which the cluster ends a run early but successfully. They replace the node's own description."""
 _NODE_LOST_REASONS: Final = (run_reasons.NODE_FAILED, run_reasons.NODE_REMOVED, run_reasons.NOT_REQUESTED)
 """The reasons that a run records if its node was lost or never started the run."""

@@ -10,7 +10,6 @@ Terms:
 - A *node* is an instance of raftchaos in the cluster. Its *incarnation* number increases each time it starts.
 - A field named `directory` holds the ID of a node's data directory, which is unique even if a name is reused.
 - A *task* is an accepted experiment (`orchestration`), and a *run* is one of its steps on one node.
-- An *exploration* is a task that searches for sets of faults that break a service.
 - A *halt* is an emergency stop of all faults.
 - A *lease* is the time until which a node is allowed to keep faults active without hearing from the leader.
 
@@ -28,7 +27,6 @@ from msgspec import Raw, Struct, field
 
 from raftchaos.core.fsm.callers import Caller
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.model.explore.findings import Findings
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
@@ -45,7 +43,7 @@ from raftchaos.records import record
 from raftchaos.records.formats import EARLIER_BUILD_HINT, UPGRADE_HINT
 from raftchaos.records.record import Count, Finite, Integer, Record
 
-VERSION = 7
+VERSION = 8
 """The format version of commands; see `raftchaos.records.formats` for when to raise it."""
 FIRST_RELEASE = "0.1.0"
 """The first release of raftchaos. Every release supports the commands of this one."""
@@ -259,20 +257,6 @@ class RecordStepEvaluation(LeaderCommand, frozen=True):
     """Whether the service has to recover before the next fault."""
     breach_location: BreachLocation | None = None
     """The step and the time at which the service broke. The field is set only if that breach ends the task."""
-
-
-class RecordFindings(LeaderCommand, frozen=True):
-    """Replace the recorded findings of an exploration."""
-
-    id: str
-    findings: Findings
-
-
-class EndSearch(LeaderCommand, frozen=True):
-    """End an exploration and revert its faults. The task then finishes as usual."""
-
-    id: str
-    reason: str
 
 
 class FinishScan(Command, frozen=True):

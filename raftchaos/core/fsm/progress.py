@@ -12,8 +12,7 @@ The leader plans a run, and a node then *requests* permission to start it. A run
 requests it. A run is *cut short* if the task is paused or the targeted process or pod is replaced. The attempt that
 follows a cut-short run lasts for the remaining time.
 
-A *one-shot* fault, such as killing a process, cannot be reverted. An *exploration* is a task that searches for sets of
-faults that break a service.
+A *one-shot* fault, such as killing a process, cannot be reverted.
 """
 
 from __future__ import annotations
@@ -259,12 +258,6 @@ class Progress:
 
 def slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     """Return the state of a slot with these attempts."""
-    if task.orchestration.explore is None:
-        return _ordinary_slot_state(task, step, attempts)
-    return _exploration_slot_state(task, step, attempts)
-
-
-def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
     if not attempts:
         return SlotState.EMPTY
     last_run = attempts[-1]
@@ -293,26 +286,6 @@ def _ordinary_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]
     if _may_be_reassigned(task, last_run) and counted_attempts <= step.retries:
         return SlotState.RETRY_PENDING
     return SlotState.LOST
-
-
-def _exploration_slot_state(task: Task, step: ResolvedStep, attempts: Sequence[Run]) -> SlotState:
-    """Return the state of a node's slot in an exploration.
-
-    An exploration depends on no particular node. Losing a node does not fail the exploration, and the node may take
-    part again later.
-    """
-    if attempts and not attempts[-1].ended:
-        return SlotState.OPEN
-    if attempts and attempts[-1].status is RunStatus.REVERT_FAILED:
-        return SlotState.FAILED
-    lost_attempts = sum(1 for run in attempts if run.reason != run_reasons.PAUSED)
-    if (
-        task.exploration_progress.end_reason
-        or lost_attempts > step.retries
-        or (attempts and attempts[-1].status is RunStatus.SUCCEEDED)
-    ):
-        return SlotState.SUCCEEDED if any(run.active_ms for run in attempts) else SlotState.SKIPPED
-    return SlotState.RETRY_PENDING if attempts else SlotState.EMPTY
 
 
 def _state_after_cut_short(step: ResolvedStep, run: Run) -> SlotState:

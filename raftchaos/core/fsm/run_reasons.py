@@ -1,8 +1,7 @@
 """The reasons why a run was skipped or ended early.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *planner* is the part of the leader
-that decides what each task does next. A *weak spot* is a minimal set of faults that breaks a service. A *one-shot*
-fault, such as killing a process, cannot be reverted.
+that decides what each task does next. A *one-shot* fault, such as killing a process, cannot be reverted.
 
 Each reason is a string that is stored in the replicated state, compared by the planner, and shown to users.
 """
@@ -48,14 +47,8 @@ TARGET_REPLACED: Final = "something has taken the place of its target"
 """The target process was restarted or the target pod was replaced. The run continues on the new target."""
 TARGET_RECOVERED: Final = "the target is serving again"
 """The target of a one-shot fault, such as a killed process, is serving again, which completes the run."""
-EXPLORATION_ENDED: Final = statuses.SEARCH_ENDED
-"""A search for weak spots ended normally."""
 SCAN_FINISHED: Final = "the scan has finished"
-"""The client of a scan has delivered the result."""
-ENTRY_PROXY_LOST: Final = "no node with the entry proxy is left"
-"""A search for weak spots lost all nodes that run the proxy in front of the service."""
-INTERNAL_ERROR: Final = "a bug in raftchaos ended the search; see the leader's log"
-"""A search for weak spots ended because of an internal error."""
+"""The client of a scan has delivered the result. The scan's run lasts until then, and has then succeeded."""
 NO_TARGET: Final = "it found no target there"
 """The node has nothing that the step's faults could target."""
 CONDITION_FALSE: Final = "the step's condition does not hold"
@@ -74,9 +67,6 @@ COUNTED_AS_LOST: Final = frozenset({NODE_FAILED, NODE_REMOVED, NOT_REQUESTED, NO
 
 RESUMABLE: Final = frozenset({PAUSED, TARGET_REPLACED})
 """If a run ends for one of these reasons, a new run continues the step for the remaining time."""
-
-NORMAL_ENDS: Final = frozenset({EXPLORATION_ENDED, SCAN_FINISHED})
-"""The runs of searches and scans last until they are stopped for one of these reasons, and have then succeeded."""
 
 _BY_CATEGORY: Final[dict[ReasonCategory | None, str]] = {
     ReasonCategory.DEADLINE: DEADLINE_PASSED,

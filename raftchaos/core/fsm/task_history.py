@@ -55,7 +55,7 @@ from raftchaos.model.api.report import (
 )
 from raftchaos.model.probes import traffic
 from raftchaos.model.reasons.probe_failure_text import describe_failure
-from raftchaos.model.redaction import redact_experiment, redact_findings
+from raftchaos.model.redaction import redact_experiment
 from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
@@ -322,10 +322,7 @@ def build_record(
     `listen_addresses` holds the `HOST:PORT` of each of the node's proxies, by name.
     """
     task = task_with_runs.task
-    exploration_progress = replace(
-        task.exploration_progress, findings=redact_findings(task.exploration_progress.findings)
-    )
-    task = replace(task, orchestration=redact_experiment(task.orchestration), exploration_progress=exploration_progress)
+    task = replace(task, orchestration=redact_experiment(task.orchestration))
     redacted_task_with_runs = replace(task_with_runs, task=task)
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
     task_samples = [sample for sample in samples if sample.task == task.id]

@@ -1,8 +1,7 @@
 """Compact summaries of finished tasks, which every peer keeps in the replicated state.
 
 A *task* is an accepted experiment, and a *run* is one of its steps on one node. The *effects* of a fault are counters
-of what the fault did. For example, `TOUCHED_COUNTER` counts the requests, processes or resources that it affected. An
-*exploration* is a task that tries *candidate* faults to find *weak spots*: minimal sets of faults that break a service.
+of what the fault did. For example, `TOUCHED_COUNTER` counts the requests, processes or resources that it affected.
 
 A summary takes at most `limits.MAX_FINISHED_TASK_BYTES` bytes. If the full summary is larger, details are dropped in
 the fixed order of `TRIM_STEPS`, and the summary names the dropped details. The number of nodes with each outcome is
@@ -22,13 +21,11 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.core.evaluation.causes.confinement import confining_namespaces
 from raftchaos.core.evaluation.verdict import Conclusion
-from raftchaos.core.explore import retention
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.progress import Progress
 from raftchaos.core.fsm.results import clip
 from raftchaos.core.fsm.truncation import abridge_evaluation, abridge_explanation
-from raftchaos.model.explore.findings import Exploration, Findings
-from raftchaos.model.faults.proxy import EXPLORE, SCAN
+from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.request_names import first_url
@@ -139,10 +136,6 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     approved_by: str = ""
     omitted_details: tuple[str, ...] = ()
     """The names of the details that were dropped to save space."""
-    exploration: Exploration | None = None
-    """The settings of the exploration, if the task was one."""
-    findings: Findings = Findings()
-    """The results of the exploration, if the task was one."""
     namespace: str = ""
     """The Kubernetes namespace of the experiment's document, or "" if it had none."""
     confined_to: tuple[str, ...] = ()
@@ -184,8 +177,6 @@ class _TrimStep(NamedTuple):
 
     name: str
     trim: Callable[[FinishedTask], FinishedTask]
-    exploration_only: bool = False
-    """Whether only explorations have this detail."""
 
 
 def summarize(progress: Progress, conclusion: Conclusion, evaluation: Evaluation, ended_ms: int) -> bytes:
@@ -222,12 +213,8 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         evaluation=evaluation,
         approved_by=task.approved_by,
         url=clip(first_url(orchestration), _MAX_URL_BYTES),
-        exploration=orchestration.explore,
         namespace=orchestration.namespace,
         confined_to=confining_namespaces(orchestration),
-        # Clear two fields that matter only while an exploration runs: `memory` is the search algorithm's saved state,
-        # and `turn` is the fault that is currently applied to all requests.
-        findings=replace(task.exploration_progress.findings, memory=b"", turn=None),
     )
 
 
@@ -257,8 +244,7 @@ def _summarize_step(progress: Progress, index: int) -> FinishedStep:
     step = progress.task.orchestration.steps[index]
     runs = [run for run in progress.runs if run.id.step == index]
     fault_indexes = range(len(step.faults))
-    is_exploration_step = step.faults[0].type == EXPLORE
-    parameters = () if is_exploration_step else tuple(_truncate_parameters(fault.parameters) for fault in step.faults)
+    parameters = tuple(_truncate_parameters(fault.parameters) for fault in step.faults)
     return FinishedStep(
         index=index,
         name=step.name,
@@ -357,42 +343,7 @@ def _drop_node_effects(task: FinishedTask) -> FinishedTask:
 
 def _drop_parameters(task: FinishedTask) -> FinishedTask:
     steps = tuple(replace(step, parameters=()) for step in task.steps)
-    return replace(task, steps=steps, exploration=task.exploration and retention.without_parameters(task.exploration))
-
-
-def _drop_fault_set_results(task: FinishedTask) -> FinishedTask:
-    """Drop an exploration's results for the sets of faults that it tried (`cells`)."""
-    return replace(task, findings=replace(task.findings, cells=()))
-
-
-def _drop_other_candidates(task: FinishedTask) -> FinishedTask:
-    """Keep only the candidate faults that the weak spots refer to."""
-    assert task.exploration is not None
-    exploration, findings = retention.truncate_findings(task.exploration, task.findings, len(task.findings.weak_spots))
-    return replace(task, exploration=exploration, findings=findings)
-
-
-def _drop_paired_test_counts(task: FinishedTask) -> FinishedTask:
-    """Shorten each weak spot: drop the request counts that confirmed it (`arms`), and keep only its first endpoint."""
-    spots = tuple(replace(spot, arms=(), endpoints=spot.endpoints[:1]) for spot in task.findings.weak_spots)
-    return replace(task, findings=replace(task.findings, weak_spots=spots))
-
-
-def _limit_weak_spots(task: FinishedTask) -> FinishedTask:
-    """Keep the longest prefix of the weak spots that would fit if the summary had no steps and no nodes."""
-    assert task.exploration is not None
-    base_summary = replace(task, steps=(), nodes={}, omitted_details=tuple(trim_step.name for trim_step in TRIM_STEPS))
-    exploration, findings = retention.truncate_findings(task.exploration, task.findings, 0)
-    for count in range(1, len(task.findings.weak_spots) + 1):
-        next_exploration, next_findings = retention.truncate_findings(task.exploration, task.findings, count)
-        if (
-            len(pack(replace(base_summary, exploration=next_exploration, findings=next_findings)))
-            > limits.MAX_FINISHED_TASK_BYTES
-        ):
-            break
-        exploration = next_exploration
-        findings = next_findings
-    return replace(task, exploration=exploration, findings=findings)
+    return replace(task, steps=steps)
 
 
 def _drop_pods(task: FinishedTask) -> FinishedTask:
@@ -453,23 +404,15 @@ TRIM_STEPS: Final = (
     _TrimStep("probes", _drop_probes),
     _TrimStep("node effects", _drop_node_effects),
     _TrimStep("parameters", _drop_parameters),
-    _TrimStep("cells", _drop_fault_set_results, exploration_only=True),
-    _TrimStep("candidates", _drop_other_candidates, exploration_only=True),
     _TrimStep("pods", _drop_pods),
     _TrimStep("assertions", _drop_assertions),
     _TrimStep("step details", _shorten_steps),
     _TrimStep("node details", _drop_node_details),
     _TrimStep("reason details", _shorten_reasons),
-    _TrimStep("duels", _drop_paired_test_counts, exploration_only=True),
-    _TrimStep("weak spots", _limit_weak_spots, exploration_only=True),
     _TrimStep("steps", _limit_steps),
     _TrimStep("nodes", _limit_nodes),
 )
-"""The order in which an oversized summary drops details.
-
-The names are stored in `FinishedTask.omitted_details`. "cells" are the results of the fault sets that were tried, and
-"duels" are the request counts that confirmed each weak spot.
-"""
+"""The order in which an oversized summary drops details. The names are stored in `FinishedTask.omitted_details`."""
 
 
 def _encode_within_limit(task: FinishedTask) -> bytes:
@@ -477,8 +420,6 @@ def _encode_within_limit(task: FinishedTask) -> bytes:
     for trim_step in TRIM_STEPS:
         if len(encoded) <= limits.MAX_FINISHED_TASK_BYTES:
             break
-        if trim_step.exploration_only and task.exploration is None:
-            continue
         task = trim_step.trim(replace(task, omitted_details=(*task.omitted_details, trim_step.name)))
         encoded = pack(task)
     return encoded

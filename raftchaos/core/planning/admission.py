@@ -5,9 +5,9 @@ instead of waiting for its deadline. Admission also reserves space for the task'
 keeps the replicated state bounded.
 
 A *run* is one step of a task on one node, and its *effects* are counters of what its faults did. A node's
-*capabilities* are the fault types and proxies that it offers. An *exploration* is a task that searches for the faults
-that break a service. A *rollout* is a task that extends its faults to more nodes in stages. Experiments are refused
-during a *halt* (an emergency stop) or a *freeze* (a scheduled period without experiments).
+*capabilities* are the fault types and proxies that it offers. A *rollout* is a task that extends its faults to more
+nodes in stages. Experiments are refused during a *halt* (an emergency stop) or a *freeze* (a scheduled period without
+experiments).
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.core.explore import participants
 from raftchaos.core.fsm import results
 from raftchaos.core.fsm.progress import ASSIGNED_MODES, max_concurrent_nodes, nodes_per_step, slots
 from raftchaos.core.fsm.results import CommandResult
@@ -59,11 +58,6 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 """The size of the calls of one probe or load to one dependency."""
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
-_EXPLORATION_BYTES = (
-    limits.MAX_FINDINGS_BYTES
-    + limits.MAX_RUN_REASON_BYTES
-    + (limits.MAX_EXPLORE_PROXIES + 1) * (limits.MAX_PROXY_NAME_LENGTH + 2)
-)
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
 
@@ -125,11 +119,6 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
                 ),
             )
         )
-    if orchestration.explore is not None and selection.names:
-        refusals += participants.check_proxies_exist(state.nodes, selection.names, orchestration.explore)
-        selection = targeting.NodeSelection(
-            participants.participating_nodes(state.nodes, selection.names, orchestration.explore)
-        )
     refusals += check_environment(state.nodes, selection.names, orchestration)
     refusals += _check_asserted_proxies(state.nodes, orchestration)
     capable_targets, capability_refusals = _check_capabilities(state.nodes, selection.names, orchestration)
@@ -176,8 +165,7 @@ def max_baseline_bytes(orchestration: ResolvedOrchestration) -> int:
 def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     """Return the worst-case snapshot size of a task and all its possible runs, assuming no pauses."""
     orchestration = task.orchestration
-    is_exploration = orchestration.explore is not None
-    always_retries = is_exploration or orchestration.mode in ASSIGNED_MODES
+    always_retries = orchestration.mode in ASSIGNED_MODES
     iteration_bytes = 0
     for index, step in enumerate(orchestration.steps):
         attempts = 1
@@ -197,8 +185,6 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     )
     evaluation_bytes += max_baseline_bytes(orchestration)
     evaluation_bytes += _max_dependency_calls_bytes(task, nodes)
-    if is_exploration:
-        evaluation_bytes += _EXPLORATION_BYTES
     return (
         _OVERHEAD_BYTES
         + limits.MAX_TASK_REASONS_BYTES

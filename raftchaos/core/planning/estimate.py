@@ -68,11 +68,6 @@ def estimate_progress(task: Task, runs: Iterable[Run], now_ms: int) -> ProgressE
     if task.targets:
         iteration_fraction = min(completed_weight / sum(weights), 1.0)
         fraction = (completed_iterations + iteration_fraction) / task.iterations
-    findings = task.exploration_progress.findings
-    # A task that searches for faults that break a service usually ends long before its deadline, so use the search's
-    # own estimate of the remaining time. `findings.seconds` is the time that the search has taken so far.
-    if findings.remaining_seconds is not None and findings.seconds:
-        fraction = max(fraction, findings.seconds / (findings.seconds + max(findings.remaining_seconds, 0.0)))
     return ProgressEstimate(fraction, tuple(map(step_status, slot_states_by_step, slot_counts)))
 
 

@@ -6,8 +6,7 @@ An *iteration* is one pass through the task's steps. The modes differ in which n
 end the task. Each mode has a planning function, which returns the commands that are due, an empty list while the task
 waits, or None once the iteration is over.
 
-A planned run is an *offer*, which expires if no node asks to start it in time. An *exploration* is a task that searches
-for sets of faults that break a service; its state is in `Task.exploration_progress`. A *rollout* extends an experiment
+A planned run is an *offer*, which expires if no node asks to start it in time. A *rollout* extends an experiment
 to more nodes in *stages*. To *wind down* a task is to revert its faults and end it early.
 """
 
@@ -24,11 +23,9 @@ from raftchaos.core.evaluation import bisection
 from raftchaos.core.evaluation.evaluator import Evaluator
 from raftchaos.core.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.core.evaluation.verdict import first_failure, step_failure
-from raftchaos.core.explore.participants import entry_is_gone
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import (
     Command,
-    EndSearch,
     FinishTask,
     OmitRuns,
     PlanRuns,
@@ -71,8 +68,6 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     last stage.
     """
     task = progress.task
-    if task.orchestration.explore is not None:
-        return _plan_exploration(round_, progress)
     if task.orchestration.is_scan:
         return _plan_scan(round_, progress)
     commands = _MODE_PLANNERS[task.orchestration.mode](round_, progress)
@@ -84,28 +79,6 @@ def next_commands(round_: PlanningRound, progress: Progress) -> list[Command]:
     if not _rollout_may_advance(round_, progress):
         return []
     return _MODE_PLANNERS[task.orchestration.mode](round_, progress.for_iteration(progress.iteration + 1)) or []
-
-
-def _plan_exploration(round_: PlanningRound, progress: Progress) -> list[Command]:
-    """Plan a run on each target node that is available and has no run in progress, until the exploration is over."""
-    task = progress.task
-    nodes = round_.state.nodes
-    if task.exploration_progress.end_reason:
-        return plan_finish(round_, progress)
-    # `findings.ending` is the search algorithm's reason to stop, if it has one. `end_reason` above is set only once
-    # `EndSearch` has been applied.
-    if task.exploration_progress.findings.ending or (task.may_have_injected and round_.now_ms >= task.deadline_ms):
-        return [EndSearch(round_.state.term, task.id, run_reasons.EXPLORATION_ENDED)]
-    # The entry is the proxy in front of the service. The exploration needs at least one node that runs it.
-    if task.started_ms and entry_is_gone(round_.state, progress, round_.now_ms):
-        return [EndSearch(round_.state.term, task.id, run_reasons.ENTRY_PROXY_LOST)]
-    # An exploration has a single step, and each slot is named after its node. The tuples are (step, slot, node).
-    due_attempts = [
-        (0, name, name)
-        for name, state in progress.states(0).items()
-        if state in (SlotState.EMPTY, SlotState.RETRY_PENDING) and name in nodes and nodes[name].schedulable
-    ]
-    return _plan_attempts(round_, progress, due_attempts) if due_attempts else []
 
 
 def _plan_scan(round_: PlanningRound, progress: Progress) -> list[Command]:

@@ -4,10 +4,9 @@
 therefore continues where the old one stopped. `plan` may be called any number of times, because the state machine
 refuses commands that have already been applied. The planner iterates in sorted order, so equal states give equal plans.
 
-A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. An
-*exploration* is a task that searches for the faults that break a service. A *halt* is an emergency stop of all
-experiments. A *hook* is a call to an external system at the start or end of a task. A *breach* is a violation of the
-conditions that a healthy service must meet.
+A *run* is one step of a task on one node. To *wind down* a task is to revert its faults and end it early. A *halt* is
+an emergency stop of all experiments. A *hook* is a call to an external system at the start or end of a task. A *breach*
+is a violation of the conditions that a healthy service must meet.
 """
 
 from __future__ import annotations
@@ -67,11 +66,7 @@ def _plan_task(round_: PlanningRound, progress: Progress) -> list[Command]:
         return gate_on_hooks(round_, progress, [FinishTask(round_.state.term, task.id, task.evaluation)])
     if task.status in (TaskStatus.REVERTING, TaskStatus.RECOVERING):
         return gate_on_hooks(round_, progress, plan_finish(round_, progress))
-    is_exploring = (
-        task.orchestration.explore is not None and task.may_have_injected and task.status is TaskStatus.RUNNING
-    )
-    # The deadline is the normal end of an exploration.
-    if round_.now_ms >= task.deadline_ms and not is_exploring:
+    if round_.now_ms >= task.deadline_ms:
         return [_wind_down(round_, task, TaskStatus.FAILED, _explain_deadline(round_, progress))]
     if task.status in (TaskStatus.PAUSED, TaskStatus.AWAITING_APPROVAL):
         return []

@@ -19,7 +19,6 @@ from typing import Any, NamedTuple, Protocol
 from msgspec import Struct
 
 from raftchaos import limits
-from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.model.api.cluster import Quorum
@@ -310,21 +309,6 @@ class ProxyControl(Protocol):
 
     async def forget(self, key: str) -> None:
         """Drop the counters of a reverted fault. The call is idempotent."""
-        ...
-
-    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Send new trials to the data plane, and return the results of the trials since the last call.
-
-        A *trial* is one request with a chosen set of faults. Trials are carried out by the faults of type `explore`
-        whose keys are `<key_prefix>@<proxy>`. The report is empty if no fault has such a key.
-
-        Args:
-            assignment: The trials that replace the current ones. With None, the current ones stay until they expire.
-
-        Raises:
-            ProxyUnavailable: If the data plane does not respond. The assignment may have arrived, and the report may be
-                lost.
-        """
         ...
 
     async def exchange_scan(self, command: ScanCommand) -> ScanReply:

@@ -5,8 +5,7 @@ given for each *phase* of the task: before, during and after the faults. In type
 
 A *probe* is a repeated check of the service's health. A *traffic probe* sends no requests of its own; it compares the
 observed requests with its *objectives*, such as a limit on errors or latency. A *load* is a stream of requests that
-raftchaos itself sends. A *search* tries faults automatically to find *weak spots*, which are minimal sets of faults
-that break the service. A *cell* is the search's result for one fault or one pair of faults.
+raftchaos itself sends.
 """
 
 from __future__ import annotations
@@ -213,72 +212,6 @@ class ReportedNode(ApiObject, frozen=True):
     """The raftchaos version that the node runs."""
 
 
-class ReportedWeakSpot(ApiObject, frozen=True):
-    """A human-readable description of a weak spot."""
-
-    number: int
-    """The position in the order of discovery, starting at 1."""
-    name: str
-    """The faults that make up the weak spot, such as `prices down + catalogue down`."""
-    effect: str
-    """The affected endpoints, and how they are affected."""
-    evidence: str
-    """A text that states how many requests failed with all of the faults, and how many with each fault left out."""
-
-
-class NoteKind(StrEnum):
-    """The topic of a note from a search for weak spots."""
-
-    RETRIES = "retries"
-    """Clients multiply a failed request by retrying it."""
-    WAITS = "waits"
-    """A fault makes waiting requests pile up."""
-    NOT_SEARCHED = "notSearched"
-    """A proxy at which faults cannot, or cannot always, be injected into single requests."""
-    HELD = "held"
-    """Sets of faults that the service withstood."""
-    UNDECIDED = "undecided"
-    """Sets of faults for which the search could not reach a result."""
-    OPEN = "open"
-    """Sets of faults that do not have a result yet."""
-    NEVER_TOGETHER = "neverTogether"
-    """Sets of faults that never all occurred in the same request."""
-    KNOWN = "known"
-    """Weak spots that the experiment lists as known, and that were therefore not tried."""
-    OUTLOOK = "outlook"
-    """A preview of what a full search would encounter. It comes from a search that injected no faults."""
-
-
-class SearchNote(ApiObject, frozen=True):
-    """An observation from a search, other than a weak spot."""
-
-    kind: NoteKind
-    subject: str
-    text: str
-    advice: str = ""
-    """The recommended action."""
-
-
-class SearchSummary(ApiObject, frozen=True):
-    """A human-readable summary of the `findings` of a search for weak spots."""
-
-    total: str
-    """A text that gives the number of weak spots found, the time and the cost of the search."""
-    weak_spots: tuple[ReportedWeakSpot, ...]
-    warnings: tuple[SearchNote, ...]
-    others: tuple[SearchNote, ...]
-    """The observations about the faults and pairs of faults that are not weak spots."""
-    risk: str
-    """A statement of how certain the findings are, or empty if nothing was confirmed."""
-    progress: str = ""
-    """The progress of the search, or empty once it has ended."""
-    without_cell: tuple[tuple[int, ...], ...] = ()
-    """The single faults and pairs of faults that the search must cover but for which it has no result.
-
-    The results, called cells, are in `task.findings.cells`. Each entry here has the same form as a cell's `faults`.
-    """
-
-
 class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The report of a task."""
 
@@ -316,7 +249,5 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The backlog of each load of jobs, in the same intervals as `traffic`."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
-    search: SearchSummary | None = None
-    """The summary of the search for weak spots, or null if the task is not a search or has not started."""
     scan: ScanReport | None = None
     """The findings of a scan, or null if the task is not a scan or has no result."""

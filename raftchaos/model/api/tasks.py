@@ -4,8 +4,7 @@ A *task* is an experiment that the cluster has accepted, and a *run* is one of i
 is a set of counters of what the fault did.
 
 A *probe* is a repeated check of the *steady state*, the conditions that a healthy service meets. A *traffic probe*
-evaluates observed requests instead of sending its own. A *load* is a stream of requests that raftchaos itself sends. A
-*weak spot* is a minimal set of faults that breaks the service.
+evaluates observed requests instead of sending its own. A *load* is a stream of requests that raftchaos itself sends.
 """
 
 from __future__ import annotations
@@ -16,7 +15,6 @@ from msgspec import Meta, field
 
 from raftchaos import limits
 from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
-from raftchaos.model.explore.findings import Exploration, Findings
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.coverage import Coverage
@@ -393,10 +391,6 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     steps: tuple[StepView, ...]
     now_ms: int
     """The wall-clock time of the responding peer."""
-    exploration: Exploration | None = None
-    """The settings of the search, if the task is a search for weak spots."""
-    findings: Findings | None = None
-    """The findings of the search so far. After the task has ended, some may be omitted; see `shed`."""
     is_scan: bool = False
     scan: StoredScan | None = None
     """The result of a finished scan. Only the node on which the scan ran has it, but the report always includes it."""

@@ -11,7 +11,6 @@ A *reason* is an immutable record with a stable `code` and the facts that suppor
 | `steady_state` | how the service behaved under faults and after them |
 | `assertions` | what was measured for an assertion |
 | `execution` | how the steps were executed, and who or what ended the task |
-| `search` | the result of a search for weak spots |
 | `scan` | the result of a scan, or why it has none |
 | `explanation` | the union of all reasons, and the explanation of a task |
 | `sentences` | the English text for each reason; no other module formats reasons |

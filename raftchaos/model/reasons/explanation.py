@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Self
 
+from raftchaos.model.reasons.assertions import AssertionReason
+from raftchaos.model.reasons.execution import ExecutionReason
 from raftchaos.model.reasons.scan import ScanReason
-from raftchaos.model.reasons.search import ExperimentReason, SearchReason
+from raftchaos.model.reasons.steady_state import SteadyStateReason
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import Record
 
-AnyReason = ExperimentReason | SearchReason | ScanReason
+AnyReason = SteadyStateReason | AssertionReason | ExecutionReason | ScanReason
 """Any reason that an explanation can contain."""
 
 

@@ -1,8 +1,7 @@
 """The English sentences for the reasons of a verdict. This is the only module that formats a reason.
 
 A *reason* is a record with the facts behind the verdict of a task (an accepted experiment). A *run* is one step of a
-task on one node. A *search* looks for *weak spots*, minimal sets of faults that break a service. The search's *entry*
-is the proxy in front of the service.
+task on one node.
 
 Each function returns a clause without an initial capital or a final period, so that callers can join clauses. The
 replicated state machine calls these functions to describe its events, so they must not raise for any value that the
@@ -16,9 +15,8 @@ from collections.abc import Iterable
 from typing import Final, assert_never
 
 from raftchaos.model.explanations import CATEGORY_HEADINGS, explain_run_reason
-from raftchaos.model.explore.findings import HEADER_MISSING_MESSAGES, HeaderPropagation, UndecidedReason
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
-from raftchaos.model.reasons import assertions, execution, observations, scan, search, steady_state
+from raftchaos.model.reasons import assertions, execution, observations, scan, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.coverage_text import describe_misses
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
@@ -52,31 +50,6 @@ _RESOURCES: Final = {
     "memory": "memory",
     "other": "amount",
 }
-_HEADER_PROBLEMS: Final = {
-    HeaderPropagation.DROPPED: (
-        "the header {header} does not arrive at {proxies}: let services pass it on, or use `everybody`"
-    ),
-    HeaderPropagation.REWRITTEN: (
-        "the header {header} is rewritten on the way to {proxies}: let services pass it on unchanged"
-    ),
-    HeaderPropagation.SOMETIMES: (
-        "only some requests carry the header {header} to {proxies}: check retries and thread pools"
-    ),
-    HeaderPropagation.NOT_HTTP: "the traffic at {proxies} is not HTTP: use `everybody`",
-    HeaderPropagation.UNUSED: "no request used {proxies}: send requests that use every proxy, or shorten `proxies`",
-}
-_UNDECIDED_CAUSES: Final = {
-    UndecidedReason.NO_EFFECT: (
-        "a fault had no effect on most requests: choose a fault that suits the proxy, or limit it with `proxies`"
-    ),
-    UndecidedReason.ERROR_TEXT: (
-        "the text, status or redirect of some responses suggests an error: add the error text to `errorTexts`"
-    ),
-    UndecidedReason.FAILS_SOMETIMES: (
-        "requests fail too often to pass, but too rarely for a weak spot: test it with `steps`"
-    ),
-    UndecidedReason.RARE: "too few requests reached these faults: send more requests, or raise `customersPercent`",
-}
 
 
 def describe_explanation(explanation: Explanation, *, plain: bool = False) -> str:
@@ -100,13 +73,7 @@ def describe(reason: AnyReason | None, *, plain: bool = False) -> str:
         return _assertion(reason)
     if isinstance(reason, execution.ExecutionReason):
         return _execution(reason, plain)
-    if isinstance(reason, scan.ScanReason):
-        return _scan(reason, plain)
-    if isinstance(reason, search.SearchObstacle):
-        return _search_obstacle(reason, plain)
-    if isinstance(reason, search.SearchGap):
-        return _search_gap(reason, plain)
-    return _search_result(reason, plain)
+    return _scan(reason, plain)
 
 
 def _categorized(category: ReasonCategory | None, reasons: Iterable[AnyReason], plain: bool) -> str:
@@ -247,8 +214,6 @@ def _exposure(exposure: steady_state.Exposure) -> str:
             return _proxy_fault(fault, proxies) + duration
         case steady_state.NodeFaultExposure(faults, nodes):
             return f"under {_names(faults)} on {_names(nodes)}{duration}"
-        case steady_state.SearchExposure():
-            return f"after searching{duration}"
         case steady_state.MultiStepExposure(steps):
             return f"under {steps} faults{duration}"
         case _:
@@ -643,107 +608,6 @@ def _run_reason(run_reason: str, plain: bool) -> str:
     if not run_reason:
         return "unknown reason"
     return explain_run_reason(run_reason) if plain else run_reason
-
-
-# ---- Search for weak spots
-
-
-def _search_result(reason: search.SearchResult, plain: bool) -> str:  # noqa: C901 - one flat case for each reason
-    match reason:
-        case search.WeakSpotsFound(count, seconds, smallest):
-            separator = ", such as" if count > 1 else ":"
-            return f"{_count(count, 'weak spot')} in {_duration(seconds)}{separator} {' + '.join(smallest)}"
-        case search.MoreWeakSpotsPossible(gaps):
-            return f"there may be more, because {_clauses(gaps, plain)}"
-        case search.NoWeakSpotFound(gaps=gaps):
-            return f"{_no_weak_spot(reason)}, but {_clauses(gaps, plain)}" if gaps else _no_weak_spot(reason)
-        case search.AllSetsHeld():
-            text = f"{_no_weak_spot(reason)}: {_grouped(reason.held)} of {_sets(reason.total, reason.unit)} held"
-            if reason.unreached_faults:
-                text += f", {_grouped(reason.unreached_faults)} not reached without another fault"
-            if reason.unused_combinations:
-                text += f", {_grouped(reason.unused_combinations)} never used by one request"
-            return text
-        case search.SearchCost(requests, failed):
-            return f"of {_count(requests, 'request')} that took part, {_grouped(failed) if failed else 'none'} failed"
-        case search.EndpointsLeftOut(endpoints):
-            return f"too rare or failing too often to be searched: {', '.join(endpoints)}"
-        case search.NotTriedTogether(faults):
-            return f"not tried together: {_names(faults)}"
-        case search.TrafficSurveyed(requests, seconds):
-            return f"observed {_count(requests, 'request')} in {_duration(seconds)}, without any fault"
-        case search.EntryAbsent(proxy):
-            return f"the proxy {proxy} did not take part"
-        case search.EntryIdle(proxy):
-            return f"no request reached the proxy {proxy}: point your clients at it, or add `load`"
-        case search.SearchCrashed():
-            return "a bug in raftchaos ended the search: see the leader's log"
-        case search.SearchEndedEarly(category, reasons):
-            return _categorized(category, reasons, plain)
-        case search.BystandersSuffered(category, reasons, global_fault, global_fault_ended):
-            text = "requests without an injected fault were affected"
-            if global_fault:
-                text += f" {'after' if global_fault_ended else 'while'} all requests had {global_fault}"
-            return f"{text}: {_categorized(category, reasons, plain)}"
-        case _:
-            assert_never(reason)
-
-
-def _no_weak_spot(reason: search.NoWeakSpotFound | search.AllSetsHeld) -> str:
-    return f"no {'new ' if reason.has_known_weak_spots else ''}weak spot in {_duration(reason.seconds)}"
-
-
-def _search_gap(reason: search.SearchGap, plain: bool) -> str:
-    match reason:
-        # `passing` says what happened to the header on its way to the proxies.
-        case search.ProxiesNotReached(proxies, passing, header, entry, arrives_nowhere):
-            template = _HEADER_PROBLEMS.get(passing, "the header {header} does not work at {proxies}")
-            if arrives_nowhere and passing is HeaderPropagation.DROPPED:
-                template = ": ".join(HEADER_MISSING_MESSAGES)
-            return template.format(header=header, entry=entry, proxies=_names(proxies))
-        case search.SetsUndecided(count, total, unit, example, obstacle):
-            predicate = "are undecided, such as" if count > 1 else "is undecided,"
-            cause = _search_obstacle(obstacle, plain)
-            return f"{_grouped(count)} of {_sets(total, unit)} {predicate} {' + '.join(example)}: {cause}"
-        case search.SearchUnfinished():
-            return f"the search was not finished: {_search_obstacle(reason.obstacle, plain)}"
-        case search.NoFaultReachedRequests():
-            return "no fault has reached a request: send requests that use these proxies"
-        case search.RareEndpointsDominate(share, examples):
-            such_as = f", such as {', '.join(examples)}" if examples else ""
-            return (
-                f"{share * 100:.0f} % of the requests went to endpoints too rare to be searched{such_as}: "
-                "send more of each with `load`, or raise `customersPercent`"
-            )
-        case _:
-            assert_never(reason)
-
-
-def _search_obstacle(reason: search.SearchObstacle, plain: bool) -> str:
-    match reason:
-        case search.EntryLost(node, run_reason):
-            return f"no node with the entry proxy is left; the last one was {node}: {_run_reason(run_reason, plain)}"
-        case search.ProxyLeftSearch(proxy):
-            return f"no node with the proxy {proxy} took part until the end: run the search again"
-        case search.FindingsFull():
-            return "no more weak spots can be stored: fix the ones found, or list them in `known`"
-        case search.FailureBudgetSpent(failed_requests):
-            return f"{_count(failed_requests, 'request')} failed, which is the limit: raise `failedRequestsAtMost`"
-        case search.SearchOutOfTime(missing_seconds):
-            amount = f" by about {_duration(missing_seconds)}" if missing_seconds else ""
-            return f"the search ran out of time: raise `deadlineSeconds`{amount}, or `customersPercent`"
-        # `doubt` is the reason why the set of faults is undecided.
-        case search.SetInDoubt(doubt):
-            return _UNDECIDED_CAUSES.get(doubt, _UNDECIDED_CAUSES[UndecidedReason.RARE])
-        case _:
-            assert_never(reason)
-
-
-def _sets(total: int, unit: search.SetUnit) -> str:
-    """Format a number of fault sets in the given unit, such as "12 faults and pairs"."""
-    if unit == "faultsAndPairs":
-        return f"{_grouped(total)} faults and pairs"
-    return _count(total, "fault")
 
 
 # ---- Scans

@@ -40,12 +40,6 @@ class NodeFaultExposure(BaseReason, frozen=True):
     duration_ms: int | None
 
 
-class SearchExposure(BaseReason, frozen=True):
-    """A search for weak spots."""
-
-    duration_ms: int | None
-
-
 class MultiStepExposure(BaseReason, frozen=True):
     """Several steps. Only their count and duration are recorded."""
 
@@ -53,7 +47,7 @@ class MultiStepExposure(BaseReason, frozen=True):
     duration_ms: int | None
 
 
-Exposure = ProxyFaultExposure | NodeFaultExposure | SearchExposure | MultiStepExposure
+Exposure = ProxyFaultExposure | NodeFaultExposure | MultiStepExposure
 """Any description of the faults that were active."""
 
 

@@ -113,7 +113,10 @@ def _parse_fields(data: object, model_class: type[SpecModel], path: Path, report
             has_errors = True
     valid_keys = document_keys(model_class)
     for key in (key for key in normalized if key not in valid_keys):
-        report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
+        if replacement := model_class.removed_fields.get(key):
+            report((*path, key), "a field that was removed", UnknownField((), replacement))
+        else:
+            report((*path, key), "an unknown field", UnknownField(valid_keys), word=str(key))
         has_errors = True
     if has_errors:
         raise _InvalidValueError

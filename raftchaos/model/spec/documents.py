@@ -14,7 +14,6 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.model.explore.spec import Explore
 from raftchaos.model.schema.base import Constraint, SpecModel, Validator
 from raftchaos.model.schema.values import Description, Duration, Name, fits_variable_limit
 from raftchaos.model.schema.violations import Violation
@@ -61,6 +60,8 @@ class Metadata(SpecModel):
 class OrchestrationSpec(SpecModel):
     """The faults of an experiment, their targets, the conditions for passing, and the safety limits."""
 
+    removed_fields = {"explore": "steps instead of explore; to find weaknesses automatically, run `raftchaos scan`"}
+
     description: Annotated[Description, "Free text that states the question that the experiment answers."] = ""
     environment: Annotated[
         Name | None,
@@ -98,11 +99,7 @@ class OrchestrationSpec(SpecModel):
     ] = []
     steps: Annotated[
         list[Step], Meta(min_length=1, max_length=limits.MAX_STEPS), "The steps, which run one after another."
-    ] = []
-    explore: Annotated[
-        Explore | None,
-        "Alternative to steps: a search for the smallest sets of faults that break the service, {entry, proxies, …}.",
-    ] = None
+    ]
     hooks: Annotated[
         list[Hook],
         Meta(max_length=limits.MAX_HOOKS),

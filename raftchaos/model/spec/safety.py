@@ -1,9 +1,8 @@
 """The `safety` section of an experiment: limits on its blast radius and duration, and safety nets.
 
 The *blast radius* is the set of targets that may be affected at the same time. A *safety net* is a built-in protection
-that an experiment can *disarm*, that is, switch off. A *search* (`explore`) automatically injects faults into requests
-that arrive at the *entry proxy*, the proxy in front of the service. A *peer* is a running raftchaos instance, and a
-*task* is an experiment that a cluster of peers has accepted.
+that an experiment can *disarm*, that is, switch off. A *peer* is a running raftchaos instance, and a *task* is an
+experiment that a cluster of peers has accepted.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from msgspec import Meta
 from raftchaos import limits
 from raftchaos.model.probes import health
 from raftchaos.model.schema.base import UNIQUE_ITEMS, SpecModel
-from raftchaos.model.schema.values import NodeCount, PositivePercent, WholePercent
+from raftchaos.model.schema.values import NodeCount, WholePercent
 from raftchaos.model.state.resolved import ProbePhase, ResolvedProbe, SafetyLimits, SourcePolicy
 
 # Three samples must fail, because even a very brief anomaly can lower the health score in two consecutive samples.
@@ -29,10 +28,6 @@ It rejects:
 - network faults that name neither a host nor a port,
 - faults that would fill the root file system, or a file system that holds the peer's data or logs.
 """
-
-DEFAULT_CUSTOMERS_PERCENT: Final = 5.0
-"""The default for `customersPercent`: the percentage of the entry proxy's requests that a search may use."""
-DEFAULT_MAX_FAILED_REQUESTS: Final = 2_000
 
 DISARM_HINT: Final = f"set `safety: {{disarm: [{SELF_HARM}]}}` (or pass `--disarm {SELF_HARM}`) if this is intended"
 
@@ -56,20 +51,11 @@ class Safety(SpecModel):
         "that applies from before the first fault until the last fault is reverted. The probe fails if the score is "
         "lower or unknown in three consecutive 5 s samples.",
     ] = None
-    customers_percent: Annotated[
-        PositivePercent | None,
-        "For a search (`explore`): maximum percentage of the requests at the entry proxy that may take part, above 0, "
-        "at most 100; if omitted, 5, or 100 if the experiment has a `load`.",
-    ] = None
-    failed_requests_at_most: Annotated[
-        Annotated[int, Meta(ge=1, le=1_000_000_000)] | None,
-        "For a search: the search ends once its faults have made this many requests fail; if omitted, 2000.",
-    ] = None
     deadline_seconds: Annotated[
         float,
         Meta(gt=0, le=limits.MAX_DEADLINE),
         "Time limit for the task, in seconds, at most a week; default 3600. A task that takes longer is stopped, and "
-        "its faults are reverted. For a search, the limit is at most a day, and reaching it is a normal end.",
+        "its faults are reverted.",
     ] = limits.DEFAULT_DEADLINE
     require_approval: Annotated[
         bool,

@@ -107,7 +107,6 @@ _TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {
     "bursts",
     "ends",
     "messages",
-    "participants",
     "pieces",
 }
 _CONNECTION_MEASUREMENTS: Final = frozenset(

@@ -29,8 +29,6 @@ class EventType(StrEnum):
     """A schedule was due, whether or not it started a task."""
     HOOK_CALLED = "hookCalled"
     """A hook (an action before or after a task's faults) was called, whether or not it succeeded."""
-    WEAK_SPOT_FOUND = "weakSpotFound"
-    """An automatic search has confirmed a weak spot: a minimal set of faults that breaks the service."""
     HALTED = "halted"
     """An emergency stop has begun."""
     RESUMED = "resumed"

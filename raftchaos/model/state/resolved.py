@@ -10,8 +10,7 @@ repeated check of the *steady state*, the conditions that a healthy service meet
 raftchaos itself sends. A *safety net* is a built-in protection that an experiment can switch off. A *one-shot* fault,
 such as killing a process, cannot be reverted.
 
-A *bisection* searches for the strength at which a fault breaks the service. An *exploration* searches for combinations
-of faults that break the service.
+A *bisection* searches for the strength at which a fault breaks the service.
 """
 
 from __future__ import annotations
@@ -26,7 +25,6 @@ from msgspec import Meta, field
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.model.explore.findings import Exploration
 from raftchaos.model.faults.common import CommonParameters
 from raftchaos.model.faults.proxy import SCAN
 from raftchaos.model.kubelet_probes import KubeletProbe
@@ -422,12 +420,6 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The variables that the conditions of the steps refer to."""
     impersonation: Impersonation | None = None
     """The Kubernetes user on whose behalf the experiment was submitted, if any."""
-    explore: Exploration | None = None
-    """The settings of the exploration, or None for an ordinary experiment.
-
-    An exploration has a single step, whose fault has the type `explore` and passes a copy of these settings to the
-    proxies.
-    """
     namespace: _Name = ""
     """The Kubernetes namespace of the experiment's document, or "" if it has none."""
 

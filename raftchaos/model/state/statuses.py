@@ -117,8 +117,6 @@ NODE_REMOVED = "nodeRemoved"
 """The reason recorded for a run that did not take place because its node was removed."""
 NOT_REQUESTED = "no peer requested it in time"
 """The reason recorded for a run that was skipped because its node never asked to start it."""
-SEARCH_ENDED = "the search has ended"
-"""The reason recorded for a run that ended because the automatic search for faults finished or reached its deadline."""
 
 
 class ReasonCategory(StrEnum):

@@ -2,19 +2,18 @@
 
 A *run* is one step of a task on one node. The Raft leader *grants* a run to allow the node to start it. A *hook* is an
 action before the first fault or after the last one. A *rollout* repeats the steps in *stages*, each on more nodes than
-the previous one. An *exploration* is an automatic search for faults that break the service.
+the previous one.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from raftchaos.model.explore.findings import ExplorationRecord
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.probe_failures import ProbeFailure
-from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe, seed_of_name
+from raftchaos.model.state.resolved import HookAt, ResolvedOrchestration, ResolvedProbe
 from raftchaos.model.state.response_shapes import TaskBaselines
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
 from raftchaos.records.record import Count, Record
@@ -88,8 +87,6 @@ class Task(Record, frozen=True):
     """The iteration for which the pods were last looked up. A later iteration may have begun since."""
     first_stages: tuple[Count, ...] = ()
     """In a rollout, the first stage in which each of the `targets` takes part. Each stage is one iteration."""
-    exploration_progress: ExplorationRecord = ExplorationRecord()
-    """The progress of the exploration, if the task is one."""
     response_baselines: TaskBaselines | None = None
     """The shapes of the good HTTP responses before the first fault, or None if none have been recorded."""
     scan_tally: ScanTally | None = None
@@ -98,19 +95,6 @@ class Task(Record, frozen=True):
     def is_submitted_by(self, name: str, token_id: str) -> bool:
         """Return whether the caller with this name and token has submitted the task."""
         return (self.submitted_by, self.token_id) == (name, token_id)
-
-    @property
-    def seed(self) -> int:
-        """The random seed of the task's faults.
-
-        An exploration selects the faults for each request by a token in a request header. The tokens depend on the
-        seed. The seed of an exploration therefore includes the task's ID, so that a later task from the same document
-        does not accept this task's tokens.
-        """
-        experiment = self.orchestration
-        if experiment.explore is None:
-            return experiment.seed
-        return seed_of_name(f"{experiment.seed}/{self.id}")
 
     @property
     def iterations(self) -> int:

@@ -9,7 +9,7 @@ that the other problems of such a document are reported too.
 
 A step with `search` or `ramp` tries a fault at several strengths, and has one *variant* per strength. Any other step
 has a single variant. A step with `search` is a *bisection*, and each of its variants becomes a resolved step called a
-*stage*. An experiment with `explore` is an *exploration*: it lists no steps, and searches for faults automatically.
+*stage*.
 
 A *probe* is a repeated check of the service's health, and a *load* is a stream of requests that raftchaos itself sends.
 """
@@ -257,8 +257,6 @@ def _resolve_experiment(
     initial_problem_count = len(problems.recorded)
     spec = _mapping_at(document.data, "spec")
     spec_context = ValidationContext(document.origin, (*document.prefix, "spec"), problems)
-    if isinstance(document.data.get("spec"), Mapping):
-        _check_steps_or_explore(spec_context, spec)
     variants_by_step = [
         expand_nested_step(context, step, nested)
         if isinstance(step.get("orchestration"), str)
@@ -293,13 +291,6 @@ def _resolve_experiment(
     resolved = replace(
         resolved, hooks=tuple(resolve_hook(hook, arguments) for hook, arguments in hook_pairs if arguments is not None)
     )
-    if document.model.spec.explore is not None:
-        # Imported lazily, so that commands start faster.
-        from raftchaos.model.explore.validation import resolve_exploration
-
-        if (with_exploration := resolve_exploration(spec_context, document.model.spec, resolved)) is None:
-            return None
-        resolved = with_exploration
     _check_pulses(document, document.model, valid_variants, problems)
     check_pod_targets(spec_context, document.model.spec, [step.pod_rules for step in resolved.steps])
     if is_top_level:
@@ -498,10 +489,8 @@ def _build_experiment(
         for probe, arguments in zip(spec.steady_state, probes, strict=False)
     ]
     steady_state += spec.safety.implied_probes()
-    # An exploration observes the recovery of its loads at the entry proxy, through which they pass.
-    if spec.explore is None:
-        # The ledger of a load of jobs checks by itself that jobs are accepted again, and can say why they are not.
-        steady_state += recovery_checks([load.name for load in spec.load if load.command is None], tuple(steady_state))
+    # The ledger of a load of jobs checks by itself that jobs are accepted again, and can say why they are not.
+    steady_state += recovery_checks([load.name for load in spec.load if load.command is None], tuple(steady_state))
     return ResolvedOrchestration(
         name=model.metadata.name,
         mode=CoordinationMode(spec.coordination_mode),
@@ -556,28 +545,3 @@ def _mapping_at(data: Mapping[str, Any], key: str) -> Mapping[str, Any]:
     """Return the mapping under a key, or an empty one if the value is absent or of another type."""
     value = data.get(key)
     return value if isinstance(value, Mapping) else {}
-
-
-def _check_steps_or_explore(context: ValidationContext, spec: Mapping[str, Any]) -> None:
-    """Check that a raw spec has either `steps` or `explore`, and that only an exploration sets exploration limits."""
-    if spec.get("explore") is not None:
-        if "steps" in spec:
-            context.report(
-                (*context.path, "steps"),
-                "both steps and explore",
-                FieldConflict("only one of the two, because a search chooses its own faults"),
-            )
-        return
-    if "steps" not in spec:
-        context.report(
-            (*context.path, "steps"),
-            "nothing",
-            MissingField("this field (The steps, which run one after another), or explore"),
-        )
-    safety = spec.get("safety")
-    for key in ("customersPercent", "failedRequestsAtMost"):
-        if isinstance(safety, Mapping) and key in safety:
-            expected = "`explore`; to limit a step's fault, use its `sample` or `probability`"
-            context.report(
-                (*context.path, "safety", key), "a limit that applies only to searches", FieldConflict(expected)
-            )

@@ -23,7 +23,6 @@ from typing import Any, Self, TypeVar
 from msgspec import ValidationError, convert, to_builtins
 
 from raftchaos import limits
-from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
@@ -36,7 +35,6 @@ from raftchaos.proxy.control.messages import (
     LeaseExtension,
     ProcessInfo,
     Telemetry,
-    TrialExchange,
 )
 from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
 from raftchaos.proxy.stats.effects import Effects
@@ -318,18 +316,6 @@ class ProxyClient:
     async def forget(self, key: str) -> None:
         """Discard the effect counters of a fault that has ended."""
         await self.call("forget", key)
-
-    async def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
-        """Send new trials to the faults whose keys have this prefix, and return the results since the last call.
-
-        raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
-        which a chosen set of faults is applied.
-
-        Args:
-            assignment: The trials for the next few seconds, or None to keep the current ones.
-            sent_at: The time of sending (CLOCK_BOOTTIME, seconds), at which the assignment's lifetime starts.
-        """
-        return await self.call("exchange", TrialExchange(key_prefix, assignment, sent_at), TrialReport)
 
     async def exchange_scan(self, command: ScanCommand) -> ScanReply:
         """Renew a scan, and replace its trial faults and fetch its trace if the command is an exchange."""

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from raftchaos.core.explore.messages import Assignment
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, BootTime, LeaseName, ProxySpec
 from raftchaos.records.record import Record
 
@@ -51,21 +50,6 @@ class LeaseExtension(ControlMessage, frozen=True):
 
     end: BootTime
     lease: LeaseName = NODE_LEASE
-
-
-class TrialExchange(ControlMessage, frozen=True):
-    """The argument of the operation `exchange`, which sends new trials to the proxy process.
-
-    raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
-    which a chosen set of faults is applied. Faults of the type `explore` carry out the trials.
-    """
-
-    key_prefix: str
-    """Selects the `explore` faults that receive the trials: those whose keys (unique IDs) have this prefix."""
-    assignment: Assignment | None
-    """The trials for the next few seconds, or None to keep the current assignment."""
-    sent_at: BootTime
-    """The time at which the main process sent this message. The assignment's lifetime starts then, not on receipt."""
 
 
 class ProcessInfo(ControlMessage, frozen=True):

@@ -34,7 +34,6 @@ from raftchaos.proxy.control.messages import (
     LeaseExtension,
     ProcessInfo,
     Telemetry,
-    TrialExchange,
 )
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.records.record import from_plain
@@ -227,10 +226,6 @@ class ControlServer:
         """Discard the effect counters of the ended fault with the given key."""
         self._data_plane.fault_table.forget(argument)
         return None, []
-
-    async def _do_exchange(self, argument: TrialExchange, fds: list[int]) -> HandlerResult:
-        """Accept new trials (requests with chosen faults) from a search, and return the outcomes of earlier ones."""
-        return self._data_plane.exchange(argument.key_prefix, argument.assignment, argument.sent_at), []
 
     async def _do_scan(self, argument: ScanCommand, fds: list[int]) -> HandlerResult:
         """Renew a scan, and replace its trial faults and return its trace if the command is an exchange."""

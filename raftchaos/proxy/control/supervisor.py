@@ -26,7 +26,6 @@ from msgspec import structs
 from raftchaos import limits, portability
 from raftchaos._version import VERSION
 from raftchaos.clock import Backoff, Clock
-from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
@@ -532,17 +531,6 @@ class ProxySupervisor:
             effects_by_key.pop(key, None)
         if self._client is not None:
             await self._client.forget(key)
-
-    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Send new trials to the faults whose keys have this prefix, and return the results since the last call.
-
-        raftchaos can search automatically for faults that break a service. A *trial* is one request in that search, to
-        which a chosen set of faults is applied. `assignment` holds the trials for the next few seconds.
-
-        Raises:
-            ProxyUnavailable: The proxy process does not respond.
-        """
-        return await self._require_client().exchange(key_prefix, assignment, self._clock.boot())
 
     async def exchange_scan(self, command: ScanCommand) -> ScanReply:
         """Pass a message of a scan's client to the proxy process. Raises Refused or ProxyUnavailable."""

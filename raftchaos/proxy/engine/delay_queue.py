@@ -57,12 +57,6 @@ class DelayQueue:
         self._account(-due_bytes)
         return due_chunks
 
-    def replace_chunk(self, index: int, data: bytes) -> None:
-        """Replace the bytes of the chunk at `index`, keeping its due time."""
-        due_at, old_data, exchange, call = self.chunks[index]
-        self.chunks[index] = due_at, data, exchange, call
-        self._account(len(data) - len(old_data))
-
     def flush(self) -> list[QueuedChunk]:
         """Remove and return all chunks."""
         self._last_due_at = 0.0

@@ -276,8 +276,6 @@ class Pipeline:
             if stage.saw_eof:
                 return
             stage.saw_eof = True
-            if stage.queue.chunks:
-                stage.toxic.on_eof_queued(direction, stage.queue)
             at = stage.toxic.eof_due_at(direction, at)
             if at > now or stage.queue.chunks:
                 stage.queue.push(at, _EOF_CHUNK)

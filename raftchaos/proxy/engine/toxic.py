@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
 from msgspec import Struct, convert
 
 from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.faults.proxy_base import ProxyParameters
@@ -34,7 +33,7 @@ from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, Mis
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, CloseMode
-from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
+from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.matcher import ClientSampler, Matcher
 from raftchaos.proxy.protocols.http1.framing import Exchange
@@ -217,8 +216,7 @@ class Toxic:
     def on_stream(self, stream: Http2Stream, *, can_intercept: bool) -> StreamAction | None:
         """Return the action to apply to an HTTP/2 stream, or None. Called once for each stream.
 
-        If `can_intercept` is true, the stream has not been forwarded yet, so the toxic may answer it or replace
-        `stream.head`.
+        If `can_intercept` is true, the stream has not been forwarded yet, so the toxic may answer it.
         """
         return None
 
@@ -293,9 +291,6 @@ class Toxic:
         """Return the time at which to forward the EOF of a shaped direction, given that the EOF arrived at `at`."""
         return at
 
-    def on_eof_queued(self, direction: int, queue: DelayQueue) -> None:
-        """Handle the end of a shaped direction while data is still queued. The toxic may change that data."""
-
     def take_over_from(self, predecessor: Toxic) -> None:
         """Copy the state of the previous toxic after the fault's parameters have changed."""
 
@@ -358,23 +353,12 @@ class TrafficFault(ABC):
         self.affected_call_count = 0
         """The number of calls that the fault has affected while calls were being tracked."""
 
-    def bind_to_proxy(self, proxy: ProxySpec) -> None:  # noqa: B027 - most faults do not need it
-        """Prepare the fault for the proxy into which it is about to be injected.
-
-        Raises:
-            ValueError: The fault cannot work on this proxy.
-        """
-
-    def active_parts(self, now: float) -> Sequence[TrafficFault]:
-        """Return the faults to attach to connections now. A composite fault returns its components."""
+    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
+        """Return the faults to attach to the connections of one proxy now. A composite fault returns its components."""
         return (self,)
 
-    def parts_on(self, proxy: str, now: float) -> Sequence[TrafficFault]:
-        """Return the faults to attach to the connections of one proxy. A fault on several proxies overrides this."""
-        return self.active_parts(now)
-
     def next_switch_at(self, now: float) -> float:
-        """Return the time at which `active_parts` will next change by itself."""
+        """Return the time at which `parts_on` will next change by itself."""
         return NEVER
 
     def on_replaced(self) -> None:  # noqa: B027 - most faults do not need it

@@ -12,12 +12,11 @@ attribute to its faults what has happened without them.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import ClassVar, Final
 
 from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused
 from raftchaos.model.faults.proxy.scan import ScanParameters
@@ -89,14 +88,14 @@ class Scan(TrafficFault):
         else:
             self._expires_at = command.sent_at + limits.SCAN_LEASE
 
-    def prepare(self, definitions: Sequence[TrialFault], proxies: Mapping[str, ProxySpec]) -> dict[str, HostedFault]:
+    def prepare(self, definitions: Sequence[TrialFault], proxies: Collection[str]) -> dict[str, HostedFault]:
         """Return the argument for `host` that makes exactly these faults active, without changing anything yet.
 
         Args:
             proxies: The proxies that this fault covers now. The faults of other proxies are left out.
 
         Raises:
-            FaultRefused: A fault cannot work on its proxy, or has the ID of a different active fault.
+            FaultRefused: A fault has invalid parameters, or has the ID of a different active fault.
         """
         wanted_ids = {definition.id for definition in definitions}
         prepared = {fault_id: hosted for fault_id, hosted in self._hosted.items() if fault_id in wanted_ids}
@@ -105,13 +104,12 @@ class Scan(TrafficFault):
                 if prepared[definition.id].definition != definition:
                     raise FaultRefused(f"the id {definition.id!r} belongs to a different fault, which is still active")
             elif definition.proxy in proxies:
-                prepared[definition.id] = self._build(definition, proxies[definition.proxy])
+                prepared[definition.id] = self._build(definition)
         return prepared
 
-    def _build(self, definition: TrialFault, proxy: ProxySpec) -> HostedFault:
+    def _build(self, definition: TrialFault) -> HostedFault:
         try:
             fault = FAULTS[definition.type].from_parameters(definition.parameters, self.seed)
-            fault.bind_to_proxy(proxy)
         except ValueError as error:
             raise FaultRefused(f"the fault {definition.id!r} cannot be injected: {error}") from None
         fault.trial_id = definition.id
@@ -125,7 +123,7 @@ class Scan(TrafficFault):
             self.effect.add(TRIAL_FAULTS_COUNTER, len(new_ids))
         self._hosted = prepared
 
-    def complete_exchange(self, sequence: int, max_calls: int, proxies: Mapping[str, ProxySpec]) -> None:
+    def complete_exchange(self, sequence: int, max_calls: int, proxies: Collection[str]) -> None:
         """Move up to `max_calls` of the recorded calls into `reply`. `proxies` is the same as for `prepare`."""
         traces = [self._take_effects()]
         has_more = False

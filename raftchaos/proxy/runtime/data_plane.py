@@ -20,16 +20,13 @@ from typing import Final
 
 from raftchaos import limits, portability
 from raftchaos.clock import Clock
-from raftchaos.core.explore.messages import Assignment, TrialReport, merge_reports
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import UnsupportedFormat, UsageError
 from raftchaos.model.faults.proxy.scan import is_proxy_group
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.engine.delay_queue import BufferBudget
-from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.faults import FAULTS
-from raftchaos.proxy.faults.explore import Explore
 from raftchaos.proxy.faults.scan import Scan
 from raftchaos.proxy.runtime.cluster_endpoints import ClusterPortMap
 from raftchaos.proxy.runtime.fast_path import ExchangeBatch
@@ -61,9 +58,7 @@ class DataPlane:
         self.passthrough = PassthroughRelay()
         self.proxies: dict[str, ProxyServer] = {}
         self.aggregator = TrafficAggregator()
-        self.fault_table = FaultTable(
-            FAULTS, self._on_faults_changed, self.aggregator.traffic.injected_delays, self._bind_to_proxy
-        )
+        self.fault_table = FaultTable(FAULTS, self._on_faults_changed, self.aggregator.traffic.injected_delays)
         self.buckets: deque[bytes] = deque(maxlen=limits.MAX_QUEUED_BUCKETS)
         """The encoded traffic buckets that the main process has not fetched yet, oldest first."""
         self.buckets_dropped = 0
@@ -146,26 +141,6 @@ class DataPlane:
         """Revert faults, and return their effects by key."""
         return self.fault_table.revert(*keys)
 
-    def exchange(self, key_prefix: str, assignment: Assignment | None, sent_at: float) -> TrialReport:
-        """Pass an assignment to the `explore` faults with this key prefix, and return their combined report.
-
-        This is part of the automatic search for faults that break a service. A *trial* is one request with a chosen set
-        of faults. An *assignment* lists the trials for the next few seconds, and a report holds their outcomes.
-
-        Args:
-            key_prefix: The prefix that selects the faults. A fault's key has the form `<key_prefix>@<proxy name>`.
-            assignment: The new assignment, or None to keep the current one.
-            sent_at: The time at which the main process sent the assignment.
-        """
-        now = self.clock.boot()
-        self.fault_table.expire(now)
-        reports = []
-        for active_fault in self.fault_table.faults_of_run(key_prefix):
-            if isinstance(active_fault.fault, Explore):
-                reports.append(active_fault.fault.exchange(assignment, now, sent_at))
-                self._apply_changed_parts(active_fault.spec.proxy, now)
-        return merge_reports(reports)
-
     def exchange_scan(self, command: ScanCommand) -> ScanReply:
         """Carry out a command of a scan. Raises FaultRefused or UsageError, and then leaves its faults unchanged."""
         now = self.clock.boot()
@@ -173,8 +148,7 @@ class DataPlane:
         entries = self.fault_table.faults_of_run(command.key_prefix)
         scans = {entry.spec.proxy: entry.fault for entry in entries if isinstance(entry.fault, Scan)}
         targets = [
-            ScanTarget(scan, {proxy.spec.name: proxy.spec for proxy in self._proxies_of(target)})
-            for target, scan in scans.items()
+            ScanTarget(scan, [proxy.spec.name for proxy in self._proxies_of(target)]) for target, scan in scans.items()
         ]
 
         def update_proxies() -> None:
@@ -252,10 +226,6 @@ class DataPlane:
         if is_proxy_group(target):
             return [proxy for proxy in self.proxies.values() if proxy.spec.group == target]
         return [self.proxies[target]] if target in self.proxies else []
-
-    def _bind_to_proxy(self, fault: TrafficFault, target: str) -> None:
-        for proxy in self._proxies_of(target):
-            fault.bind_to_proxy(proxy.spec)
 
     def _on_faults_changed(self, target: str) -> None:
         # Use the same time throughout. Otherwise, a pulse that switches in between would be missed.

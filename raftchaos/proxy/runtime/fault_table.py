@@ -97,7 +97,6 @@ class FaultTable:
         fault_classes: Mapping[str, type[TrafficFault]],
         on_change: Callable[[str], None],
         delays: LogHistogram | None = None,
-        bind_to_proxy: Callable[[TrafficFault, str], None] = lambda fault, proxy: None,
     ) -> None:
         """Create an empty table.
 
@@ -105,9 +104,7 @@ class FaultTable:
             fault_classes: The fault classes, by type.
             on_change: Called with the name of a proxy whenever the table adds or removes one of its faults.
             delays: The histogram in which all faults record their delays, in milliseconds.
-            bind_to_proxy: Called with each new fault and the name of its proxy. It may raise ValueError.
         """
-        self._bind_to_proxy = bind_to_proxy
         self._delays = delays or LogHistogram()
         self._fault_classes = fault_classes
         self._on_change = on_change
@@ -259,7 +256,6 @@ class FaultTable:
             raise FaultRefused(f"{spec.fault!r} is not a proxy fault, expected one of {known_types}")
         try:
             fault = fault_class.from_parameters(spec.parameters, spec.seed)
-            self._bind_to_proxy(fault, spec.proxy)
         except ValueError as error:
             raise FaultRefused(f"{spec.fault}: {error}") from None
         fault.effect.delays = self._delays

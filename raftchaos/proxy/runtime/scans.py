@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from raftchaos import limits
-from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, UsageError
 from raftchaos.model.scan.trials import merge_traces
@@ -14,10 +13,10 @@ from raftchaos.proxy.faults.scan import Scan
 
 
 class ScanTarget(NamedTuple):
-    """A `scan` fault, and the proxies that it covers now, by name."""
+    """A `scan` fault, and the names of the proxies that it covers now."""
 
     scan: Scan
-    proxies: Mapping[str, ProxySpec]
+    proxies: Collection[str]
 
 
 def execute_scan_command(

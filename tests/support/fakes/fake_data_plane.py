@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from raftchaos.clock import Clock
-from raftchaos.core.explore.messages import Assignment, TrialReport
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import MAIN_LEASE, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.errors import NotFound, Refused
@@ -25,8 +22,6 @@ class FakeDataPlane:
         self._proxies: dict[str, HasFileno] = {}
         self.injections: list[str] = []
         """The key of every injection, in order. Injecting a fault that is already active adds nothing."""
-        self.explored: Callable[[str, Assignment | None], TrialReport] = lambda key_prefix, deal: TrialReport()
-        """A callback that simulates an exploration. It receives each assignment while the faults are active."""
 
     @property
     def ready(self) -> bool:
@@ -93,15 +88,6 @@ class FakeDataPlane:
         """Drop the counters of a fault that has been reverted."""
         if run not in self._wanted:
             self._effects.pop(run, None)
-
-    async def exchange_trials(self, key_prefix: str, assignment: Assignment | None) -> TrialReport:
-        """Accept an assignment, and return a trial report."""
-        return self.dealt(key_prefix, assignment)
-
-    def dealt(self, key_prefix: str, deal: Assignment | None) -> TrialReport:
-        """Do the same as `exchange_trials`, synchronously."""
-        is_active = any(key.rpartition("@")[0] == key_prefix for key in self.faults)
-        return self.explored(key_prefix, deal) if is_active else TrialReport()
 
     async def add_proxy(self, proxy: ProxySpec, *sockets: HasFileno) -> None:
         """Add a proxy."""

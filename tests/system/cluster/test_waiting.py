@@ -12,7 +12,6 @@ from typing import Any
 import psutil
 from junitparser import JUnitXml
 
-from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, PeerProcess, Shop, orchestration, outage, wait_until
 
 # A background job of a shell ignores Ctrl-C, and its children would inherit that.
@@ -87,26 +86,6 @@ def test_without_wait_ctrl_c_cancels_a_task_whose_id_was_not_printed_yet(
     assert process.returncode == 130, stderr
     assert f"all faults are reverted; to run it again: `raftchaos run {file} --peer " in stderr
     assert [task["status"] for task in cluster[peer].get("/api/v1/tasks")["tasks"]] == ["cancelled"]
-
-
-def test_the_task_of_a_dry_run_ends_with_it(cluster: Cluster, tmp_path: Path) -> None:
-    """The dry run of a search watches for traffic for a minute if there is none."""
-    proxies = [{"name": name, "listen": f"127.0.0.1:{free_port()}", "upstream": "127.0.0.1:9"} for name in "ab"]
-    peer = cluster.start(1, lambda _: proxies)["node-1"]
-    probe = {"name": "served", "type": "traffic", "parameters": {"proxy": "a"}, "expect": {"errorShareBelow": 0.01}}
-    spec = {"steadyState": [probe], "explore": {"entry": "a", "proxies": ["b"]}}
-    file = tmp_path / "search.yaml"
-    file.write_text(json.dumps({**orchestration("parallel", []), "spec": spec}))
-    command = [*RAFTCHAOS, "run", str(file), "--dry-run", "--peer", f"127.0.0.1:{peer.api}"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
-        try:
-            wait_until(lambda: process.poll() is not None or peer.get("/api/v1/tasks")["tasks"], 60, "it looks")
-            process.send_signal(signal.SIGTERM)
-            _, stderr = process.communicate(timeout=60)
-        finally:
-            process.kill()
-    assert [task["status"] for task in peer.get("/api/v1/tasks")["tasks"]] == ["cancelled"], stderr
-    assert process.returncode == 143, stderr
 
 
 def test_a_second_sigterm_does_not_keep_it_from_reverting(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:

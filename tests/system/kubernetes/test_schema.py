@@ -14,7 +14,7 @@ from raftchaos.operator.crds import build_crds
 from raftchaos.operator.webhook_config import WEBHOOK_CONFIG_PATH
 from tests.support.processes.cluster_driver import ApiError
 from tests.support.real_kubernetes.operator_driver import OperatorDriver, experiment_resource
-from tests.support.real_kubernetes.schema_bounds import BoundaryCase, boundary_cases
+from tests.support.real_kubernetes.schema_bounds import boundary_cases
 
 pytestmark = pytest.mark.servers
 
@@ -51,19 +51,10 @@ def _model_error(spec: Json, name: str = "tried") -> str:
     return ""
 
 
-def _without_redundant_steps(spec: Json) -> Json:
-    """Drop the steps from a spec that has an exploration, which replaces them."""
-    return {name: value for name, value in spec.items() if name != "steps" or "explore" not in spec}
-
-
 def test_the_server_keeps_every_bound_of_the_language(operator: OperatorDriver) -> None:
     schema = build_crds()[0]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
-    all_cases = [
-        BoundaryCase(case.place, _without_redundant_steps(case.good), _without_redundant_steps(case.bad))
-        for case in boundary_cases(schema)
-    ]
     # The other cases break a rule that spans several fields.
-    cases = [case for case in all_cases if not _model_error(case.good)]
+    cases = [case for case in boundary_cases(schema) if not _model_error(case.good)]
     assert len(cases) > 95
     for case in cases:
         assert not _server_error(operator, case.good), case
@@ -94,6 +85,22 @@ def test_the_server_refuses_in_the_words_of_the_command_line(operator: OperatorD
     spec = {"steps": [STEP], **more}
     assert words in _model_error(spec)
     assert words in _server_error(operator, spec)
+
+
+@pytest.mark.parametrize("field_validation", ["Strict", "Ignore"])
+@pytest.mark.parametrize("steps", [{}, {"steps": [STEP]}])
+def test_a_removed_field_is_refused_and_not_pruned(
+    operator: OperatorDriver, steps: Json, field_validation: str
+) -> None:
+    resource = experiment_resource({"name": "tried"}, {**steps, "explore": {"entry": "shop"}})
+    with pytest.raises(ApiError) as refusal:
+        operator.api.create(resource, f"?dryRun=All&fieldValidation={field_validation}")
+    assert "`raftchaos scan`" in refusal.value.body["message"]
+
+
+def test_steps_are_required(operator: OperatorDriver) -> None:
+    assert "steps" in _model_error({})
+    assert "steps" in _server_error(operator, {})
 
 
 def test_the_name_is_one_that_a_cluster_takes(operator: OperatorDriver) -> None:

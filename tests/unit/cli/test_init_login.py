@@ -15,7 +15,7 @@ import yaml
 
 from raftchaos import portability
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
-from raftchaos.config import load_settings, read_config
+from raftchaos.config import load_settings
 from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 
@@ -197,11 +197,6 @@ def test_a_recorded_write_is_replayed_on_request_with_a_current_token(init: Init
     assert application.order_count > 0
 
 
-def test_adding_a_search_keeps_the_application_and_shares_its_secrets(
-    init: Init, raftchaos: Init, application: OrderService
-) -> None:
-    first_result = init("--service", f"{application.url}/orders", "--user", USER, "--depends-on", "127.0.0.1:3")
-    spec = written_application(first_result)
-    assert written_application(raftchaos(*shlex.split(first_result.out.splitlines()[-1])[1:])) == spec
-    entry_address = read_config(Path("chaos/peer.yaml"))["proxies"][-1]["listen"]
-    assert {file.parent.name for file in secret_files()} == {application.url.removeprefix("http://"), entry_address}
+def test_adding_a_dependency_keeps_the_application(init: Init, raftchaos: Init, application: OrderService) -> None:
+    spec = written_application(init("--service", f"{application.url}/orders", "--user", USER))
+    assert written_application(raftchaos("init", "--force", "--depends-on", "127.0.0.1:3")) == spec

@@ -8,7 +8,6 @@ import json
 import os
 import pwd
 import re
-import shlex
 from collections.abc import Callable
 from pathlib import Path
 
@@ -239,32 +238,8 @@ def test_doctor(raftchaos: Callable[..., CliResult], tmp_path: Path) -> None:
     assert [check["name"] for check in output["checks"] if check["state"] == "failed"] == ["peer 127.0.0.1:1"]
 
 
-def test_a_search_is_offered_where_it_makes_sense_and_written_when_asked_for(
-    raftchaos: Callable[..., CliResult],
-) -> None:
-    options = ["--service", "http://127.0.0.1:1/cart?a=b", *INIT_OPTIONS[4:], "--depends-on", "prices=127.0.0.1:2"]
-    options += ["--depends-on", "127.0.0.1:6379"]
-    assert "--weak-spots" not in raftchaos("init", *options).out
-    refused = raftchaos("init", *options, "--force", "--weak-spots")
-    assert (refused.code, "two dependencies that speak HTTP" in refused.err) == (2, True)
-    offer = raftchaos("init", *options, "--depends-on", "mail=127.0.0.1:3", "--force").out.splitlines()[-1]
-    search_file = Path("chaos/experiments/weak-spots.yaml")
-    assert not search_file.exists()
-    for _ in range(2):
-        result = raftchaos(*shlex.split(offer)[1:])
-        assert f"raftchaos run {search_file} --dry-run" in result.out, result.err
-        spec = read_documents([search_file])[0].data["spec"]
-        assert spec["explore"]["proxies"] == ["prices", "mail"]
-        assert spec["load"][0]["url"] == "http://127.0.0.1:10001/cart?a=b"
-        entry = {"name": spec["explore"]["entry"], "listen": "127.0.0.1:10001", "upstream": "127.0.0.1:1"}
-        assert read_config(Path("chaos/peer.yaml"))["proxies"][3:] == [entry]
-    assert not list(search_file.parent.glob("service-*")), "the service is not its own dependency"
-
-
 def test_a_service_with_a_database_and_a_cache_is_pointed_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
     options = ["--service", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:5432", "--depends-on", "127.0.0.1:6379"]
-    refused = raftchaos("init", *options, "--weak-spots")
-    assert (refused.code, "`raftchaos scan`" in refused.err) == (2, True)
     assert json.loads(raftchaos("init", *options, "-o", "json").out)["commands"][1] == "raftchaos scan"
 
 

@@ -40,7 +40,7 @@ UNUSED_BY_PEER_COMMANDS = (
 )
 """The modules that a command which only calls a peer must not import."""
 
-UNUSED_BY_RUN = ("aiohttp", "rich", "difflib", "raftchaos.cli.commands.report", "raftchaos.model.explore.validation")
+UNUSED_BY_RUN = ("aiohttp", "rich", "difflib", "raftchaos.cli.commands.report")
 EXAMPLE = str(Path(__file__).parents[3] / "examples" / "minimal.yaml")
 
 

@@ -8,14 +8,14 @@ from raftchaos.model.reasons.base import Abridged
 from raftchaos.model.reasons.execution import CancelRequested
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.observations import NoAnswerInTime
-from raftchaos.model.reasons.steady_state import DuringFaults, SearchExposure
+from raftchaos.model.reasons.steady_state import DuringFaults, MultiStepExposure
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.records.record import pack
 
 PROBE = "p" * limits.MAX_NAME_LENGTH
 SMALL = NoAnswerInTime(PROBE)
-HUGE = DuringFaults((SearchExposure(1000),) * 100, SMALL)
+HUGE = DuringFaults((MultiStepExposure(2, 1000),) * 100, SMALL)
 
 
 def test_the_longest_message_of_a_caller_is_not_abridged() -> None:

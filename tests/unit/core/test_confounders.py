@@ -22,7 +22,6 @@ from raftchaos.model.state.resolved import Pod, PodRule, ResolvedFault, Resolved
 from tests.support.core.assertions import active_run
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.reasons import about_seconds
-from tests.support.search_cluster import SearchCluster, search_experiment
 
 LOAD = ResolvedFault("cpu_load", {})
 
@@ -166,14 +165,6 @@ def test_another_task_is_a_confounder_only_if_it_could_reach_the_service(
     assert find_confounder(driver.state, task, driver.state.runs_of("t"), at_ms, at_ms) == expected
     driver.finish("other")
     assert find_confounder(driver.state, task, driver.state.runs_of("t"), at_ms, at_ms) == expected
-
-
-@pytest.mark.parametrize("look_only", [True, False])
-def test_a_look_only_exploration_is_not_a_confounder(look_only: bool) -> None:
-    shop = SearchCluster().begin(search_experiment({"lookOnly": look_only}))
-    shop.find().finish("t")
-    shop.accept("next", search_experiment())
-    assert confounder_between(shop, "next") == (None if look_only else OtherTasksActive(NameSample.from_names(["t"])))
 
 
 def test_faults_that_hit_kubelet_probes_over_tls_are_a_confounder() -> None:

@@ -32,7 +32,7 @@ from raftchaos.model.reasons.execution import (
     StepIncomplete,
 )
 from raftchaos.model.reasons.explanation import Explanation
-from raftchaos.model.reasons.steady_state import NotCheckedDuringFaults, SearchExposure
+from raftchaos.model.reasons.steady_state import MultiStepExposure, NotCheckedDuringFaults
 from raftchaos.model.state.evaluation import Evaluation
 from raftchaos.model.state.nodes import Node, NodeStatus
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedProbe, SafetyLimits, TargetRule
@@ -444,7 +444,7 @@ def test_continue_on_failure_hides_neither_a_fault_that_failed_nor_a_lost_node()
         Verdict.INCONCLUSIVE,
         Explanation.of(ReasonCategory.NO_EVIDENCE, StepIncomplete("one", "b", failed=True, run_reason="no such proxy")),
     )
-    summary = NotCheckedDuringFaults(SearchExposure(1000))
+    summary = NotCheckedDuringFaults(MultiStepExposure(2, 1000))
     assert conclude(Progress(task, [good, lost]), Evaluation(fault_summary=summary))[1:] == (
         Verdict.PASSED,
         Explanation.of(None, summary, ContinuedWithoutNodes(NameSample.from_names(["b"]))),

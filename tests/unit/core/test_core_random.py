@@ -23,7 +23,6 @@ from raftchaos.core.fsm.callers import Caller
 from raftchaos.core.fsm.invariants import check
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import CommittedEntry
-from raftchaos.model.explore.findings import Candidate, Exploration, Findings
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.reasons.steady_state import SteadyStateReason
@@ -392,7 +391,6 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     SteadyStateReason | None: st.none() | _REASONS,
     Explanation: st.tuples(st.sampled_from([None, "steadyState", "deadline", "never"]), st.lists(_REASONS, max_size=2)),
     TaskBaselines: st.fixed_dictionaries({"probes": st.lists(st.just([[[200]]]), max_size=2)}),
-    Findings: st.fixed_dictionaries({"failed": st.integers(0, 3), "turn": st.none() | st.integers(0, 3)}),
     ScanTally: st.builds(ScanTally, *[st.integers(0, 1)] * 4, st.booleans()).map(to_plain),
     ScanObstacle: st.sampled_from([["scanClientLost"], ["scanDisturbed", "web"]]),
     Schedule: st.fixed_dictionaries(
@@ -447,7 +445,7 @@ def test_apply_never_raises_and_never_violates_an_invariant(commands: list[bytes
     driver = StateMachineDriver(2)
     driver.accept("a", orchestration("parallel", step("one", 5), step("two", 5)))
     driver.accept("b", orchestration("peerToPeer", step("one", 5)))
-    driver.accept("c", orchestration(explore=Exploration("web", (Candidate("web", "slow", "latency", {}),))))
+    driver.accept("c", orchestration("sequential", step("one", 5)))
     driver.pass_time(1)
     machine = driver.machine
     for index, data in enumerate(commands):

@@ -6,8 +6,7 @@ from typing import get_args
 
 import pytest
 
-from raftchaos.model.explore.findings import HeaderPropagation, UndecidedReason
-from raftchaos.model.reasons import assertions, execution, observations, scan, search, steady_state
+from raftchaos.model.reasons import assertions, execution, observations, scan, steady_state
 from raftchaos.model.reasons.base import Abridged, NameSample
 from raftchaos.model.reasons.explanation import AnyReason, Explanation
 from raftchaos.model.reasons.probe_failure_text import describe_failure
@@ -28,8 +27,6 @@ LATENCY_EXPOSURE = steady_state.ProxyFaultExposure("latency", DB, 10_000)
 SHORTAGE = observations.TooFewBaselineRequests("db", 0, 3, 20, 5)
 SHORTAGE_TEXT = "no requests reached db in 3 s, expected at least 20 in 5 s"
 UNVERIFIED_WRITES_TEXT = "could not verify the writes of 'orders'"
-NO_FAULT = search.NoFaultReachedRequests()
-NO_FAULT_TEXT = "no fault has reached a request: send requests that use these proxies"
 
 EXAMPLES: list[tuple[AnyReason, str]] = [
     (observations.TooManyErrors(WRONG_ANSWERS, 0.05), f"7 of 20 checks of 'shop' failed ({FAILURE}), the limit is 5 %"),
@@ -153,8 +150,8 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "within the limit of 5 s",
     ),
     (
-        steady_state.NoProbeRanDuringFaults(steady_state.SearchExposure(60_000)),
-        "after searching for 60 s, no probe ran",
+        steady_state.NoProbeRanDuringFaults(steady_state.MultiStepExposure(2, 60_000)),
+        "under 2 faults for 60 s, no probe ran",
     ),
     (
         steady_state.NotCheckedDuringFaults(
@@ -395,66 +392,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.BreakingPoint("slow", "latencyMs", survives=140), "slow: survives latencyMs up to 140"),
     (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
     (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
-    (search.EntryLost("n1", "nodeFailed"), "no node with the entry proxy is left; the last one was n1: nodeFailed"),
-    (search.ProxyLeftSearch("db"), "no node with the proxy db took part until the end: run the search again"),
-    (search.FindingsFull(), "no more weak spots can be stored: fix the ones found, or list them in `known`"),
-    (search.FailureBudgetSpent(50), "50 requests failed, which is the limit: raise `failedRequestsAtMost`"),
-    (
-        search.SearchOutOfTime(300),
-        "the search ran out of time: raise `deadlineSeconds` by about 5 min, or `customersPercent`",
-    ),
-    (
-        search.SetInDoubt(UndecidedReason.RARE),
-        "too few requests reached these faults: send more requests, or raise `customersPercent`",
-    ),
-    (
-        search.ProxiesNotReached(DB, HeaderPropagation.REWRITTEN, "baggage", "shop", False),
-        "the header baggage is rewritten on the way to db: let services pass it on unchanged",
-    ),
-    (
-        search.SetsUndecided(2, 9, "faultsAndPairs", ("a", "b"), search.ProxyLeftSearch("db")),
-        "2 of 9 faults and pairs are undecided, such as a + b: no node with the proxy db took part until the end: "
-        "run the search again",
-    ),
-    (
-        search.SearchUnfinished(search.SearchOutOfTime()),
-        "the search was not finished: the search ran out of time: raise `deadlineSeconds`, or `customersPercent`",
-    ),
-    (
-        search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", False),
-        "the header baggage does not arrive at db: let services pass it on, or use `everybody`",
-    ),
-    (
-        search.ProxiesNotReached(DB, HeaderPropagation.DROPPED, "baggage", "shop", True),
-        "the header `baggage` arrives at no proxy: check that shop is the proxy in front of the service "
-        "(`explore.entry`), and let each service copy the header into its own requests",
-    ),
-    (NO_FAULT, NO_FAULT_TEXT),
-    (
-        search.RareEndpointsDominate(0.3, ("GET /a",)),
-        "30 % of the requests went to endpoints too rare to be searched, such as GET /a: send more of each with "
-        "`load`, or raise `customersPercent`",
-    ),
-    (search.WeakSpotsFound(1, 30, ("a", "b")), "1 weak spot in 30 s: a + b"),
-    (search.WeakSpotsFound(2, 180, ("a",)), "2 weak spots in 3 min, such as a"),
-    (search.MoreWeakSpotsPossible((NO_FAULT,)), f"there may be more, because {NO_FAULT_TEXT}"),
-    (search.NoWeakSpotFound(30, True, (NO_FAULT,)), f"no new weak spot in 30 s, but {NO_FAULT_TEXT}"),
-    (
-        search.AllSetsHeld(30, False, 6, 9, "faults", 1, 2),
-        "no weak spot in 30 s: 6 of 9 faults held, 1 not reached without another fault, 2 never used by one request",
-    ),
-    (search.SearchCost(1200, 0), "of 1 200 requests that took part, none failed"),
-    (search.EndpointsLeftOut(("GET /a",)), "too rare or failing too often to be searched: GET /a"),
-    (search.NotTriedTogether(NameSample.from_names(["a", "b"])), "not tried together: a, b"),
-    (search.TrafficSurveyed(1, 10), "observed 1 request in 10 s, without any fault"),
-    (search.EntryAbsent("shop"), "the proxy shop did not take part"),
-    (search.EntryIdle("shop"), "no request reached the proxy shop: point your clients at it, or add `load`"),
-    (search.SearchCrashed(), "a bug in raftchaos ended the search: see the leader's log"),
-    (search.SearchEndedEarly(ReasonCategory.UNKNOWN, (NO_ANSWER,)), f"unknown: {NO_ANSWER_TEXT}"),
-    (
-        search.BystandersSuffered(None, (NO_ANSWER,), "latency at db"),
-        f"requests without an injected fault were affected while all requests had latency at db: {NO_ANSWER_TEXT}",
-    ),
     (scan.ScanFoundWeaknesses(2, 1), "the scan has 2 new findings, and 1 accepted one"),
     (scan.ScanPassed(9, 1, 2), "the service passed 9 checks, with 1 accepted finding; the scan did not reach 2 parts"),
     (scan.ScanIncomplete(), "the scan could not try all faults"),

@@ -25,7 +25,6 @@ from raftchaos import limits
 from raftchaos.core.evaluation.causes.confinement import confining_namespaces, could_reach
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.state import ClusterState
-from raftchaos.model.explore.findings import Exploration
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS, PROXY_FAULTS, SCAN
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
 from raftchaos.model.reasons.base import NameSample
@@ -191,7 +190,6 @@ class _FinishedTaskFields(Struct, rename="camel"):
     """The time at which the last fault was reverted, or 0 if the task did not wait for the service to recover."""
     services: tuple[str, ...] = ()
     """The services that the task's faults targeted."""
-    exploration: Exploration | None = None
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
 
@@ -223,9 +221,6 @@ def _other_tasks(state: ClusterState, task: Task, since_ms: int, until_ms: int) 
         finished = unpack(data, _FinishedTaskFields)
         if finished.ended_ms < since_ms:
             break
-        # An exploration normally searches for harmful faults, but with `look_only` it only observes traffic.
-        if finished.exploration and finished.exploration.look_only:
-            continue
         # A scan waits for the service to recover from each of its faults, so one that has completed leaves no effects.
         if finished.ended_ms < period_start_ms and finished.is_completed_scan:
             continue

@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from raftchaos.model.faults.proxy_base import ProxyFaultType
 
-EXPLORE: Final = "explore"
 SCAN: Final = "scan"
-INTERNAL_FAULTS: Final = (EXPLORE, SCAN)
+INTERNAL_FAULTS: Final = (SCAN,)
 """The fault types that only raftchaos itself adds to an experiment. They are hidden from the catalog of faults."""
 ALL_PROXY_FAULTS: Final = tuple(sorted(file.name for file in iter_modules(__path__)))
 """All fault types that proxies implement, including the internal ones."""

@@ -323,7 +323,6 @@ class Http1Filter(Http1Tracker):
 
     def on_server_close(self, close_mode: CloseMode, now: float, out: list[Command]) -> bool:
         """Handle a close by the server. Return True if closing must wait until the pending replies have been sent."""
-        self._server_closed_at = now
         self._flush_partial(DOWNSTREAM, now, out)
         if self._has_reply_pending():
             self.pending_server_close = close_mode
@@ -348,8 +347,6 @@ class Http1Filter(Http1Tracker):
         ):
             exchange = exchanges[0]
             if self._responses.read_single(data):
-                if exchange.observer is not None:
-                    exchange.observer.on_response_data(exchange, data)
                 self._pipeline.emit(DOWNSTREAM, exchange, data, now, out)
                 if self._responses.body is None:
                     self._finish_response(now, out)
@@ -378,8 +375,6 @@ class Http1Filter(Http1Tracker):
             elif editor is not None:
                 data = editor.feed(data, fragment.is_last)
                 self.close_mode = editor.close_mode
-            if exchange.observer is not None:
-                exchange.observer.on_response_data(exchange, data)
         self._pipeline.emit(DOWNSTREAM, exchange, data[already_sent:] if already_sent else data, now, out)
         if self.close_mode is not None:
             return

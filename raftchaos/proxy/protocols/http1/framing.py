@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec import Struct
 
@@ -51,21 +51,6 @@ UNPARSED_OTHER_COUNTER: Final = "unfollowed_other"
 _LAST_CHUNK: Final = b"0\r\n\r\n"
 
 
-class ExchangeObserver:
-    """Receives the outcome of one request. All hooks do nothing by default."""
-
-    __slots__ = ()
-
-    excluded_from_stats: ClassVar[bool] = False
-    """Whether the request is left out of the proxy's traffic statistics."""
-
-    def on_response_data(self, exchange: Exchange, data: bytes) -> None:
-        """Receive HTTP/1.1 response bytes. The first call for the final response includes its entire head."""
-
-    def on_complete(self, status: int, seconds: float) -> None:
-        """Receive the status and duration. Status 0 means that the client got no full response or stopped waiting."""
-
-
 class Exchange:
     """A request, its response, and the state that faults keep about them."""
 
@@ -79,14 +64,12 @@ class Exchange:
         "local_reply",
         "local_reply_at",
         "number",
-        "observer",
         "replying_toxic",
         "request_complete",
         "response",
         "sampled",
         "started_at",
         "status",
-        "trial_toxic",
     )
 
     def __init__(self, number: int, head: RequestHead) -> None:
@@ -121,11 +104,8 @@ class Exchange:
         """Whether a fault replies to, changes or delays the exchange."""
         self.editors: list[MessageEditor | None] | None = None
         """For each direction, the editor that applies the faults' changes to the message."""
-        self.observer: ExchangeObserver | None = None
         self.call: ActiveCall | None = None
         """The exchange as a call, or None if calls were not being tracked when it began."""
-        self.trial_toxic: object = None
-        """The toxic applied to this request by exploration (the automatic search for harmful faults), or None."""
 
 
 class MessageFragment(Struct, frozen=True):

@@ -31,7 +31,6 @@ from raftchaos.proxy.protocols.http1.framing import (
     HEAD,
     RAW,
     Exchange,
-    ExchangeObserver,
     MessageFragment,
     RequestReader,
     ResponseReader,
@@ -69,7 +68,6 @@ class Http1Tracker:
         "_protocol_notes",
         "_requests",
         "_responses",
-        "_server_closed_at",
         "_stats",
         "client_closed_at",
         "host",
@@ -98,7 +96,6 @@ class Http1Tracker:
         self._all_toxics: Sequence[Toxic] = ()
         self._protocol_notes: tuple[tuple[str, str], ...] = ()  # The arguments of all `add_protocol_note` calls.
         self._abandoned = False  # Whether the client has gone and its requests were counted as failed.
-        self._server_closed_at = 0.0
         self._client_hello = b""  # The client's first bytes, buffered until `host` is known.
         self.host: str | None = None
         """The server name in the client's TLS handshake (SNI). It is empty if there is none, and None until known."""
@@ -198,24 +195,12 @@ class Http1Tracker:
 
     def _record_outcome(self, exchange: Exchange, status: int, seconds: float) -> None:
         """Record the outcome of a finished exchange. Status 0 means that no complete response was sent."""
-        observer = exchange.observer
-        if self._abandoned or (observer is not None and self._notify_observer(exchange, observer, status, seconds)):
+        if self._abandoned:
             return
         counts = self._stats.current_second
         counts.record_request(exchange.head, status, seconds)
         if exchange.sampled is not None:
             counts.record_sample_membership(exchange.sampled, status, seconds)
-
-    def _notify_observer(self, exchange: Exchange, observer: ExchangeObserver, status: int, seconds: float) -> bool:
-        """Report the outcome to the exchange's observer. Return True if the statistics should omit the exchange."""
-        if self.client_closed_at - exchange.started_at >= _HALF_CLOSE_SECONDS and not (
-            exchange.response and is_event_stream(exchange.response)
-        ):
-            # The client stopped waiting before the response was complete, so report a failure (status 0).
-            observer.on_complete(0, self.client_closed_at - exchange.started_at)
-        else:
-            observer.on_complete(status, seconds or max(0.0, self._server_closed_at - exchange.started_at))
-        return observer.excluded_from_stats
 
     def _track_requests(self, data: bytes, now: float) -> None:
         for fragment in self._requests.feed(data):
@@ -376,15 +361,7 @@ class Http1Tracker:
                 self._abandon_exchanges()
             self._progress_at_last_poll = progress
         has_response_started = exchanges is self._exchanges and (not exchanges or exchanges[0].status > 0)
-        is_excluded = (
-            bool(exchanges) and exchanges[0].observer is not None and exchanges[0].observer.excluded_from_stats
-        )
-        if (
-            self._abandoned
-            or is_excluded
-            or waiting_since == NEVER
-            or (has_response_started and protocol_filter is None)
-        ):
+        if self._abandoned or waiting_since == NEVER or (has_response_started and protocol_filter is None):
             return 0.0
         return now - waiting_since
 

@@ -158,10 +158,6 @@ class Http2Filter(ProtocolFilter):
             return
         if status:
             self._calls.complete(stream.call, self._now, status=status)
-        if stream.observer is not None:
-            stream.observer.on_complete(status, self._now - stream.started_at)
-            if stream.observer.excluded_from_stats:
-                return
         if not stream.canceled_by_client:
             self.stats.current_second.record_request(stream.head, status, self._now - stream.started_at)
             # `sampled` says whether the stream is in the share of clients that a fault selects. It is None if no fault
@@ -196,8 +192,7 @@ class Http2Filter(ProtocolFilter):
         """Give the stream the action of the first toxic that selects it, unless the stream already has an action.
 
         Args:
-            can_intercept: True if the stream has not reached the server yet, so that a toxic can still reply to it or
-                change its request headers.
+            can_intercept: True if the stream has not reached the server yet, so that a toxic can still reply to it.
         """
         stream.offered_to_toxics = True
         if stream.action is not None:
@@ -308,13 +303,7 @@ class Http2Filter(ProtocolFilter):
     def _relay_headers(self, direction: int, frame: Frame, stream: Http2Stream, fields: HeaderList, now: float) -> None:
         state = self._directions[direction]
         if direction == UPSTREAM and not stream.offered_to_toxics:
-            original_head = stream.head
             self._offer_to_toxics(stream, self._toxics, can_intercept=True)
-            # A toxic changes the request headers by replacing `stream.head`.
-            if stream.head is not original_head:
-                pseudo_headers = [(name, value) for name, value in fields if name.startswith(b":")]
-                fields = [*pseudo_headers, *stream.head.headers]
-                state.reencodes_headers = True
         action = stream.action
         if action is not None and action.replies_locally:
             state.reencodes_headers = True
@@ -510,14 +499,10 @@ class Http2Filter(ProtocolFilter):
         """Return the time since which the oldest complete request has waited for response headers, or `NEVER`.
 
         Args:
-            client_closed: Whether the client has closed its direction. Incomplete requests and streams that are
-                excluded from the statistics then count as well, and each wait is measured from the start of the stream.
+            client_closed: Whether the client has closed its direction. Incomplete requests then count as well, and each
+                wait is measured from the start of the stream.
         """
-        waiting_streams = [
-            stream
-            for stream in self._streams.values()
-            if not (stream.response_header_blocks or (stream.excluded_from_stats and not client_closed))
-        ]
+        waiting_streams = [stream for stream in self._streams.values() if not stream.response_header_blocks]
         return min(
             (stream.started_at if client_closed else stream.request_ended_at for stream in waiting_streams),
             default=NEVER,

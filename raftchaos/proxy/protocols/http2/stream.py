@@ -15,7 +15,6 @@ from raftchaos.model.faults.proxy.grpc import HTTP_STATUSES
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
-from raftchaos.proxy.protocols.http1.framing import ExchangeObserver
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 from raftchaos.proxy.protocols.http2.codec import HeaderList
 
@@ -129,7 +128,6 @@ class Http2Stream:
         "message_counters",
         "messages_since_action",
         "number",
-        "observer",
         "offered_to_toxics",
         "request_ended_at",
         "response_header_blocks",
@@ -175,8 +173,6 @@ class Http2Stream:
         self.action: StreamAction | None = None
         self.call: ActiveCall | None = None
         """The stream as a call, or None if calls were not being tracked when it began."""
-        self.observer: ExchangeObserver | None = None
-        """If set, the object that receives the stream's status and duration when the stream ends."""
         self.messages_since_action = 0
         """The number of messages forwarded since the action was attached."""
         self.delay_queues: list[DelayQueue | None] = [None, None]
@@ -203,11 +199,6 @@ class Http2Stream:
     def is_grpc(self) -> bool:
         """Whether the stream is a gRPC call, whose messages can be delimited."""
         return self.message_counters is not None
-
-    @property
-    def excluded_from_stats(self) -> bool:
-        """Whether the stream is left out of the proxy's traffic statistics."""
-        return self.observer is not None and self.observer.excluded_from_stats
 
     def has_delayed_frames(self, direction: int) -> bool:
         """Return whether frames are delayed in this direction. If so, later frames must queue behind them."""

@@ -1,1 +1,0 @@
-"""Simulated services and drivers for tests of exploration."""
