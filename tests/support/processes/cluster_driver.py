@@ -389,7 +389,11 @@ class Shop:
         self.cluster.start(count, self.proxies)
         for name, port in self.ports.items():
             self.samplers[name] = Sampler(port, f"/{name}")
-        self.wait_clean(30)
+        wait_until(
+            lambda: all(probe(port, f"/{name}")[2] == self.upstream.status for name, port in self.ports.items()),
+            30,
+            "every proxy relays",
+        )
         return self
 
     def gaps(self, name: str) -> list[tuple[float, float]]:

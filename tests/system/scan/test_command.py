@@ -308,6 +308,7 @@ def test_the_killed_peer_of_a_scan_blocks_nothing(project: Project, runtime_fold
 
 
 @pytest.mark.usefixtures("runtime_folder")
+@pytest.mark.gate
 def test_a_halt_finds_the_peer_of_a_scan_and_can_be_lifted_after_it_has_stopped(project: Project) -> None:
     with waiting_scan(project):
         project.type("raftchaos halt")
