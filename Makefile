@@ -92,6 +92,8 @@ SYSTEM_MARKERS = not (kubernetes or vm)$(if $(MARKERS), and ($(MARKERS)))
 ALLOW_NO_TESTS = || [ $$? -eq 5 ]
 
 test-system: $(READY)
+	@# This fails if the selection is empty, as with a misspelled marker.
+	$(SYSTEM_PYTEST) --collect-only --verbosity=-2 -m '$(SYSTEM_MARKERS)'
 	$(MAKE) --keep-going --jobs=1 test-system-parallel test-system-timing
 
 # A worker gets a whole file, because its tests often share servers that are slow to start.

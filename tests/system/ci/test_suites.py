@@ -36,14 +36,15 @@ def pytest_arguments_of(stage: str) -> list[list[str]]:
     """Return the arguments of each pytest command that a stage would run."""
     dry_run = run([*shlex.split(stage), "--dry-run"])
     assert dry_run.returncode == 0, dry_run.stderr
-    return [shlex.split(arguments) for arguments in re.findall(r"-m pytest ([^|\n]+)", dry_run.stdout)]
+    argument_lists = map(shlex.split, re.findall(r"-m pytest ([^|\n]+)", dry_run.stdout))
+    return [arguments for arguments in argument_lists if "--collect-only" not in arguments]
 
 
 def collected_tests(arguments: list[str]) -> set[str]:
-    """Return the test functions that pytest selects. Their parameters are left out."""
+    """Return the IDs of the tests that pytest selects."""
     collection = run([sys.executable, "-m", "pytest", *arguments, "--collect-only", "--verbosity=-1"])
     assert collection.returncode in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED), collection.stdout
-    return set(re.findall(r"^tests/\S+\.py::[\w:]+", collection.stdout, re.M))
+    return set(re.findall(r"^tests/\S+\.py::.+", collection.stdout, re.M))
 
 
 @pytest.mark.timeout(900)
