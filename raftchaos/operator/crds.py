@@ -106,7 +106,7 @@ def _refuse_removed_fields(spec: Json) -> None:
     for name, replacement in OrchestrationSpec.removed_fields.items():
         declaration = {"type": "object", "description": f"Removed. Use {replacement}."}
         spec["properties"][name] = to_structural_schema(declaration, {})
-        rules.append({"rule": f"!has(self.{name})", "message": replacement})
+        rules.append({"rule": f"!has(self.{name})", "message": f"the field {name} was removed. Use {replacement}"})
     # The server skips all rules if a required field is missing, so these requirements become rules too.
     for name in spec.pop("required"):
         rules.append({"rule": f"has(self.{name})", "message": f"the field {name} is required"})

@@ -1462,7 +1462,8 @@ spec:
             - rule: '!has(self.targetPods) || !has(self.targetServices)'
               message: targetPods or targetServices, not both
             - rule: '!has(self.explore)'
-              message: steps instead of explore; to find weaknesses automatically, run `raftchaos scan`
+              message: the field explore was removed. Use steps instead of explore; to find weaknesses automatically, run
+                `raftchaos scan`
             - rule: has(self.steps)
               message: the field steps is required
           status:
