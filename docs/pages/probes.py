@@ -37,7 +37,7 @@ A verdict covers the time that was observed. An experiment has three phases. In 
   In `sequential` mode, the step is evaluated separately for each node.
 - One failed check is normally too little to break the service. It suffices if it missed its deadline after waiting
   under the faults for over two intervals and a second more than `hiccupSeconds`, no check passed in the step, and none
-  failed before. This does not apply to faults that are one-shot, pulse or have a `probability`.
+  failed before. This does not apply to faults that are one-shot, pulse, or affect only a share of the calls.
 - A request counts toward the step in which it was sent, even if it fails up to 35 seconds later. A step with a `pulse`
   also breaks the service if the failures occur between the pulses. After a one-shot fault, such as a kill, any outage
   longer than `hiccupSeconds` breaks the service, until it has been healthy for ten seconds.

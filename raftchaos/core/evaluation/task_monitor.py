@@ -180,7 +180,7 @@ class WindowEvidence:
         """
         window = self._window
         step = task.orchestration.steps[window.step]
-        has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_at_random)
+        has_constant_faults = not (window.is_one_shot or window.pulse_views or step.affects_calls_unevenly)
         for objective in [*self._objectives, *self._views]:
             breach = objective.breach(self._now_ms, has_ended=window.has_ended)
             if breach is None and has_constant_faults:

@@ -45,6 +45,11 @@ _Deadline = Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)]
 _Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
 _Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
 
+_UNEVEN_FAULTS: Final = ("connection_limit", "corrupt", "half_open", "rate_limit")
+"""The faults that by their nature spare some calls or connections."""
+_UNEVEN_PARAMETERS: Final = ("sample", "jitterMs", "quantiles", "corruptRate", "corruptPercent", "reorderPercent")
+"""The parameters that make the effect of a fault differ from call to call."""
+
 
 class OnNoTargets(StrEnum):
     """The policy for a task that matches no node: it fails, or it ends without doing anything."""
@@ -228,6 +233,16 @@ class ResolvedStep(Record, frozen=True):
         """Whether any of the step's faults has a `probability` between 0 and 1."""
         probabilities = (fault.parameters.get("probability", 1) for fault in self.faults)
         return any(isinstance(probability, float) and 0 < probability < 1 for probability in probabilities)
+
+    @property
+    def affects_calls_unevenly(self) -> bool:
+        """Whether the step's faults can treat two equal calls differently, so that one says little about the next."""
+        return self.affects_calls_at_random or any(
+            fault.type in _UNEVEN_FAULTS
+            or any(fault.parameters.get(name) for name in _UNEVEN_PARAMETERS)
+            or fault.parameters.get("percent") not in (None, 100)
+            for fault in self.faults
+        )
 
     def pods_on(self, node: str) -> tuple[Pod, ...]:
         """Return the step's pods that a node can reach."""
