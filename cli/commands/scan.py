@@ -381,6 +381,7 @@ def _show_dry_run(scan: Scan, output: str) -> None:
         "Requests": list(scan.sources),
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
         "Not touched": list(describe_destinations(scan.untouched())),
+        "Requests that would not be sent": [part.request for part in skipped.not_reached if part.request],
         "Not reached": list(describe_not_reached(skipped)),
     }
     lines = []

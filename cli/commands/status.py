@@ -27,7 +27,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 
 @click.command("status")
 @click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
-@click.option("--wait", is_flag=True, help="Wait until the peer is ready for experiments; fail after a minute.")
+@click.option("--wait", is_flag=True, help="Wait until the peer has started and caught up; fail after a minute.")
 @client_options
 def command(strong: bool, wait: bool, peers: str, output: str) -> None:
     """Show the leader, the quorum, the nodes and halts, as the first reachable peer sees them.

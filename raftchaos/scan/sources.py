@@ -66,7 +66,8 @@ def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[
         if parts is None or not is_url(url):
             raise UsageError(
                 f"--url number {position} is not of the form '[METHOD ]URL[ BODY]'",
-                hint="""for example --url http://localhost:8000/cart --url 'POST /orders {"item": 7}'""",
+                hint="the first one needs a host, and later ones may be paths, as in "
+                """--url http://localhost:8000/cart --url 'POST /orders {"item": 7}'""",
             )
         if urlsplit(url).username is not None:
             raise UsageError(

@@ -46,7 +46,7 @@ _REDIS_LIBRARIES: Final = (
         r"redis-py|valkey-py",
         ClientAdvice(
             timeout="In redis-py, set `socket_timeout` and `socket_connect_timeout`. Each retry waits that long again "
-            "and can repeat a write, so send writes with `retry=Retry(NoBackoff(), 0)`. " + _REDIS_PY_WATCH,
+            "and can repeat a write, so also set `retry=Retry(NoBackoff(), 0)`. " + _REDIS_PY_WATCH,
             reconnect="In redis-py, `health_check_interval` tests idle connections before they are used.",
             duplicate_write="In redis-py, send it with a client that has `retry=Retry(NoBackoff(), 0)`. "
             + _REDIS_PY_WATCH,
