@@ -134,3 +134,40 @@ def test_recorded_requests_that_appear_destructive_are_not_selected() -> None:
     selection = select_requests([*destructive, *harmless], None, with_writes=True)
     assert selection.requests == harmless
     assert selection.omitted_destructive == destructive
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/1/cancellation", None),
+        ("/revocation", None),
+        ("/resetpassword", None),
+        ("/cancelorder", None),
+        ("/dropindex", None),
+        ("/clearlogs", None),
+        ("", r'{"query": "\nmutation {\nclearCart }"}'),
+        ("", '{"query": "mutation { touch(id: 1) { id } deleteUser(id: 1) { id } }"}'),
+        ("", '{"actions": ["delete"]}'),
+        ("", '{"delete": {"query": "*"}}'),
+        ("", "bulk_action=delete"),
+        ("", "action=cart%2Fclear"),
+        ("", "user%5B_destroy%5D=1"),
+        ("", '--x\r\nContent-Disposition: form-data; name="_method"\r\n\r\nDELETE\r\n--x--'),
+        ("", "<methodCall><methodName>deletePost</methodName></methodCall>"),
+    ],
+)
+def test_a_destructive_action_is_recognized_however_it_is_written(path: str, body: str | None) -> None:
+    request = RecordedRequest(URL + path, "POST", body=body)
+    assert select_requests([request], None, with_writes=True).omitted_destructive == [request]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        '{"stop": ["."], "deleted": false, "transaction": "bus stop", "note": "please remove the label"}',
+        '{"query": "mutation { addTrip(stop: 1) { stop deletedAt } }"}',
+    ],
+)
+def test_the_data_of_a_request_is_not_taken_for_its_action(body: str) -> None:
+    request = RecordedRequest(URL, "POST", body=body)
+    assert select_requests([request], None, with_writes=True).requests == [request]
