@@ -180,3 +180,17 @@ def test_a_client_with_tls_names_the_service_itself_or_refuses_the_certificate(t
             assert Coverage.from_effect(effect).could_not_be_affected == (Miss(MissCause.CERTIFICATE_REJECTED, 1),)
 
     run_in_proxy_loop(check())
+
+
+def test_signed_and_unsigned_requests_can_share_a_connection(tmp_path: Path) -> None:
+    signature = b"Authorization: AWS4-HMAC-SHA256 SignedHeaders=host, Signature=a\r\n"
+
+    async def check() -> None:
+        async with https_proxy(tmp_path) as proxy, asyncio.timeout(30):
+            reader, writer = await asyncio.open_connection(*proxy.listen)
+            for field in (signature, b"", signature, signature, b""):
+                writer.write(b"GET / HTTP/1.1\r\nHost: proxy.test\r\n%s\r\n" % field)
+                assert (b"Host: proxy.test" in await reader.readuntil(b" http/1.1")) is bool(field)
+            writer.close()
+
+    run_in_proxy_loop(check())
