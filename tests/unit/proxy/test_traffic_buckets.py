@@ -105,14 +105,15 @@ def test_a_request_that_switches_the_protocol_was_served(
 @pytest.mark.parametrize("faults", [[], [fault("http_error", match={"path": "/other"})]])
 @pytest.mark.parametrize(("first", "failed"), [(UPSTREAM, 0), (DOWNSTREAM, 1)])
 @pytest.mark.parametrize("in_order", [True, False])
+@pytest.mark.parametrize("media_type", [b"text/event-stream", b"application/x-ndjson"])
 def test_a_stream_of_events_ends_when_its_client_leaves(
-    faults: list[TrafficFault], first: int, failed: int, in_order: bool
+    faults: list[TrafficFault], first: int, failed: int, in_order: bool, media_type: bytes
 ) -> None:
     """A stream that the service ends first counts as failed."""
     driver = EngineDriver(faults)
     driver.client(http_request("/events"))
     driver.service(
-        b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n:\n\n\r\n"
+        b"HTTP/1.1 200 OK\r\nContent-Type: %s\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n:\n\n\r\n" % media_type
     )
     driver.advance(1)
     for direction in (first, 1 - first):

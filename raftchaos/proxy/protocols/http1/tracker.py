@@ -27,6 +27,7 @@ from raftchaos.proxy.engine.toxic import Toxic
 from raftchaos.proxy.protocols.amqp.filter import AmqpFilter
 from raftchaos.proxy.protocols.base import ProtocolFilter
 from raftchaos.proxy.protocols.detect import detect_protocol
+from raftchaos.proxy.protocols.http1.events import has_events
 from raftchaos.proxy.protocols.http1.framing import (
     HEAD,
     RAW,
@@ -35,7 +36,7 @@ from raftchaos.proxy.protocols.http1.framing import (
     RequestReader,
     ResponseReader,
 )
-from raftchaos.proxy.protocols.http1.parser import CloseDelimitedBody, FixedLengthBody, is_event_stream
+from raftchaos.proxy.protocols.http1.parser import CloseDelimitedBody, FixedLengthBody
 from raftchaos.proxy.protocols.http2.filter import Http2Filter
 from raftchaos.proxy.protocols.opaque import OpaqueExchangeTimer
 from raftchaos.proxy.protocols.request_response import RequestResponseFilter
@@ -367,7 +368,7 @@ class Http1Tracker:
 
     def _record_incomplete(self, exchange: Exchange) -> None:
         """Record an unfinished exchange as failed. The exception is an event stream that the client closed."""
-        if self.client_closed_at and exchange.response is not None and is_event_stream(exchange.response):
+        if self.client_closed_at and exchange.response is not None and has_events(exchange.response):
             self._record_outcome(exchange, exchange.status, self.client_closed_at - exchange.started_at)
         else:
             self._record_outcome(exchange, 0, 0.0)
