@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from raftchaos.address import DEFAULT_API, HTTP_PREFIX, parse_peers
+from raftchaos.address import HTTP_PREFIX, parse_peers
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
 from raftchaos.files import absolute_path, write_atomically
@@ -84,7 +84,7 @@ def require_addresses(peers: str) -> list[str]:
     return parsed
 
 
-def _local_address() -> str:
+def local_address() -> str:
     """Return the address of the user's running peer. Among several, that of the current project is preferred."""
     from raftchaos.identity.unix_socket import choose_peer, local_peers
 
@@ -105,10 +105,11 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     2. A login that contains one of the addresses in `--peer`. The login determines which cluster the user means, even
        if another cluster now uses that address.
     3. The identity of the local OS user, if a peer runs on this machine. The returned credentials are then None.
-    4. The most recent login, if `--peer` was not given, no peer runs at the default address, and `allow_fallback` is
+    4. The most recent login, if `--peer` was not given, no peer runs on this machine, and `allow_fallback` is
        true. The addresses of that login are returned.
 
-    Without `--peer` and without such a login, the address is that of the user's running peer, wherever it listens.
+    Without `--peer`, the address is that of the user's running peer, wherever it listens. If `allow_fallback` is true,
+    the other addresses of its login follow.
 
     Raises:
         UsageError: The user runs several peers, and it is unclear which one is meant.
@@ -117,17 +118,15 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     """
     from raftchaos.client import Credentials
     from raftchaos.identity.private_files import check_private_file
-    from raftchaos.identity.unix_socket import find_socket, was_killed
+    from raftchaos.identity.unix_socket import find_socket, killed_machine_peer
 
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
     if peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER:
         peers = require_addresses(peer_option)
-    elif may_fall_back and logins and not token:
-        peers = [DEFAULT_API]
     else:
-        peers = [_local_address()]
+        peers = [local_address()]
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
         has_ca_fingerprint = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.
@@ -135,12 +134,14 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
         return peers, Credentials.of(token, authorities)
     if login is None and may_fall_back and logins and find_socket(peers[0]) is None:
         login = next(iter(logins.values()))
-        if was_killed(peers[0]):
+        if (killed_peer := killed_machine_peer()) and killed_peer not in login.peers:
             raise Unreachable(
-                f"the peer of this machine at {peers[0]} was killed",
+                f"the peer of this machine at {killed_peer} was killed",
                 hint=f"start it again, or say which cluster you mean, such as --peer {login.peers[0]}",
             )
         peers = login.peers
+    elif login is not None and may_fall_back:
+        peers = list(dict.fromkeys([*peers, *login.peers]))
     if login is None:
         credentials = Credentials(insecure=True) if peer_option.startswith(HTTP_PREFIX) else None
         return peers, credentials

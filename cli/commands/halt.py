@@ -6,14 +6,20 @@ also written to the replicated Raft log.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import click
 
+from raftchaos.address import HTTP_PREFIX
 from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import client_options
 from raftchaos.cli.views.output import escape, print_note, show
-from raftchaos.errors import Unreachable
+from raftchaos.errors import RaftchaosError, Unreachable
 from raftchaos.hints import RunCommand
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.cluster import HaltAnswer
 
 
 @click.command("halt")
@@ -31,9 +37,9 @@ def command(reason: str, peers: str, output: str) -> None:
     """
     from raftchaos.identity.unix_socket import local_peers
 
-    addresses = [peer.address for peer in local_peers()] if peers == AUTO_PEER else []
+    addresses = [peer.address for peer in local_peers()] if peers.removeprefix(HTTP_PREFIX) == AUTO_PEER else []
     try:
-        response = call_peer(peers, lambda client: client.halt(reason))
+        response = _halt_local_peer(reason) if addresses else call_peer(peers, lambda client: client.halt(reason))
     except Unreachable as error:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
@@ -49,3 +55,28 @@ def command(reason: str, peers: str, output: str) -> None:
     show(output, response, headline, f"{escape(response.id)} was sent to {escape(notified_peers)}; {log_status}")
     if len(addresses) > 1:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
+
+
+def _halt_local_peer(reason: str) -> HaltAnswer:
+    """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
+    import asyncio
+
+    from raftchaos.cli.contexts import credentials_for, local_address, read_contexts
+    from raftchaos.client import Client
+
+    address = local_address()
+    try:
+        for login in read_contexts().values():
+            if address not in login.peers:
+                print_note(f"note: halting your peer at {address}; for your login, add --peer {','.join(login.peers)}")
+        _, credentials = credentials_for(AUTO_PEER)
+        if credentials is not None:  # A login names the user in the log, and may reach further peers.
+            return call_peer(AUTO_PEER, lambda client: client.halt(reason))
+    except RaftchaosError as error:
+        print_note(f"note: {error.message}; halting as the local user instead")
+
+    async def halt() -> HaltAnswer:
+        async with Client(address) as client:
+            return await client.halt(reason)
+
+    return asyncio.run(halt())

@@ -24,7 +24,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftchaos.address import DEFAULT_API, format_address, parse_address
+from raftchaos.address import DEFAULT_API, format_address, is_loopback, parse_address
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.portability import IS_LINUX, private_socket_credentials, short_socket_path
@@ -298,8 +298,11 @@ def find_peer_pid(address: str) -> int:
     Return 0 if there is no such peer, if its process is not visible in this PID namespace, or if this is not Linux.
     """
     socket_path = find_socket(address)
-    if socket_path is None:
-        return 0
+    return 0 if socket_path is None else listener_pid(socket_path)
+
+
+def listener_pid(socket_path: Path) -> int:
+    """Return the pid of the process that listens on a Unix socket, or 0 if there is none or it is unknown."""
     with socket.socket(socket.AF_UNIX) as probe, contextlib.suppress(OSError), short_socket_path(socket_path) as name:
         probe.setblocking(False)
         probe.connect(name)
@@ -307,20 +310,34 @@ def find_peer_pid(address: str) -> int:
     return 0
 
 
-def local_peers() -> list[LocalPeer]:
-    """Return this user's running peers in this network namespace, sorted by address."""
-    peers = []
+def _descriptions() -> Iterator[tuple[Path, _Description]]:
+    """Yield the socket and the description of each of this user's peers, running or killed, in any namespace."""
     for folder in filter(_is_trusted_directory, _candidate_directories()):
         for file in folder.glob(f"*{_DESCRIPTION_SUFFIX}"):
             try:
                 description = unpack(file.read_bytes(), _Description)
             except (FileNotFoundError, ValueError):  # The peer is just stopping or starting.
                 continue
-            socket_path = file.with_suffix(".sock")
-            if find_socket(description.address) == socket_path:
-                is_temporary = usage_lock_path(socket_path).exists()
-                peers.append(LocalPeer(description.address, is_temporary, description.belongs_to_project))
-    return sorted(peers)
+            yield file.with_suffix(".sock"), description
+
+
+def local_peers() -> list[LocalPeer]:
+    """Return this user's running peers in this network namespace, sorted by address."""
+    return sorted(
+        LocalPeer(description.address, usage_lock_path(socket_path).exists(), description.belongs_to_project)
+        for socket_path, description in _descriptions()
+        if find_socket(description.address) == socket_path
+    )
+
+
+def killed_machine_peer() -> str | None:
+    """Return the address of this machine's peer if it `was_killed`.
+
+    On loopback, only the default address counts, because demos and tests kill peers on other ports.
+    """
+    addresses = (description.address for _, description in _descriptions())
+    external_addresses = [address for address in addresses if not is_loopback(parse_address(address)[0])]
+    return next(filter(was_killed, [DEFAULT_API, *external_addresses]), None)
 
 
 def choose_peer(peers: Sequence[LocalPeer]) -> str:

@@ -41,7 +41,7 @@ def test_a_token_and_a_login_call_from_elsewhere(peer: PeerProcess, tmp_path: Pa
     file = tmp_path / "raftchaos" / "contexts.json"
     assert stat.S_IMODE(file.stat().st_mode) == 0o600
     assert "node-1" in run_cli(tmp_path, "status", "--peer", remote_address)
-    assert "node-1" in run_cli(tmp_path, "status")
+    assert "node-1" in run_cli(tmp_path, "status", RAFTCHAOS_RUNTIME_DIR=str(tmp_path / "no-peers"))
     file.chmod(0o644)
     assert f"chmod 600 {file}" in run_cli(tmp_path, "status", "--peer", remote_address, code=5)
     file.chmod(0o600)

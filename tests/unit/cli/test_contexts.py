@@ -105,4 +105,20 @@ def test_the_only_peer_is_found_and_several_are_listed(own_peer: socket.socket, 
             assert credentials_for(AUTO_PEER) == ([LOCAL_ADDRESS], None)
         unix_socket.remove_stale_socket(LOCAL_ADDRESS)
         write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
-        assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS]
+        assert credentials_for(AUTO_PEER) == ([address], None)
+        write_context("default", Login([REMOTE_ADDRESS, address], "rct_token", "its CA"))
+        peers, credentials = credentials_for(AUTO_PEER)
+        assert peers == [address, REMOTE_ADDRESS]
+        assert credentials is not None
+
+
+def test_a_killed_peer_with_its_own_address_falls_back_only_to_its_cluster(own_peer: socket.socket) -> None:
+    own_peer.close()
+    unix_socket.remove_stale_socket(LOCAL_ADDRESS)
+    address = "10.9.0.1:7480"
+    with peer_at(address):
+        write_context("default", Login([REMOTE_ADDRESS], "rct_token", "its CA"))
+    with pytest.raises(Unreachable, match="was killed"):
+        credentials_for(AUTO_PEER)
+    write_context("default", Login([REMOTE_ADDRESS, address], "rct_token", "its CA"))
+    assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS, address]
