@@ -21,6 +21,8 @@ import importlib
 import os
 import re
 import shlex
+import shutil
+import signal
 import socket
 import sys
 import time
@@ -40,6 +42,7 @@ from raftchaos.identity.unix_socket import (
     choose_peer,
     find_peer_pid,
     find_socket,
+    listener_pid,
     local_peers,
     remove_stale_socket,
     runtime_directory,
@@ -121,6 +124,12 @@ def temporary_peer(peers: str, files: Sequence[Path], *, needs_proxies: bool) ->
         yield address
 
 
+def keep_peer_after_exec(address: str) -> None:
+    """Make the program that replaces this process a user of the peer at this address, if that peer is temporary."""
+    if find_socket(address) and (usage_lock := _use_temporary_peer(address)):
+        usage_lock.make_inheritable()
+
+
 def has_stopped_peer(peers: str) -> bool:
     """Return whether the user runs no peer and names no cluster, but has the data of an earlier local peer."""
     return not _names_cluster(peers) and not local_peers() and (_PeerPlan.read(()).settings.data_dir / "raft").exists()
@@ -156,10 +165,15 @@ class _PeerPlan:
         return dataclasses.replace(self, settings=settings, is_scratch=True)
 
     @property
+    def scratch_folder(self) -> Path:
+        return self.settings.data_dir / "scratch"
+
+    @property
     def arguments(self) -> list[str]:
         arguments = ["peer"] if self.config is None else ["peer", "--config", str(self.config)]
         if self.is_scratch:
-            arguments += ["--scratch", "--listen", self.settings.listen, "--raft-listen", self.settings.raft_listen]
+            arguments += ["--scratch", str(self.scratch_folder)]
+            arguments += ["--listen", self.settings.listen, "--raft-listen", self.settings.raft_listen]
         return arguments
 
     @property
@@ -346,6 +360,7 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
     log_path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     log_path.unlink(missing_ok=True)  # Another scratch peer may still write to it.
     remove_stale_socket(settings.listen)
+    _remove_killed_scratch_peers(plan.scratch_folder)
     usage_lock = UsageLock.create(usage_lock_path(server_socket_path(settings.listen)))
     with log_path.open("wb") as log, usage_lock.path.open("rb") as lock_file:
         process = spawn.start(
@@ -371,6 +386,22 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
         yield process, usage_lock
     finally:
         _leave_peer(process, usage_lock)
+
+
+def _remove_killed_scratch_peers(folder: Path) -> None:
+    """Remove the data of killed scratch peers, and their proxy processes, which hold ports and are never adopted."""
+    from raftchaos.faults.reaper.supervisor import reaper_lock_path
+    from raftchaos.files import is_locked
+
+    for raft_folder in list(folder.glob("*/raft")):  # A peer creates this folder only after it has taken its lock.
+        data_dir = raft_folder.parent
+        if is_locked(data_dir / "lock"):
+            continue
+        with contextlib.suppress(ProcessLookupError, FileNotFoundError):  # The peer may be cleaning up by itself.
+            if proxy_pid := listener_pid(data_dir / "proxy"):
+                os.kill(proxy_pid, signal.SIGKILL)
+            if not is_locked(reaper_lock_path(data_dir)):  # A reaper needs its journal to revert faults.
+                shutil.rmtree(data_dir)
 
 
 def _leave_peer(process: spawn.Process, usage_lock: UsageLock) -> None:

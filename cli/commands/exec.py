@@ -67,7 +67,8 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
     """
     from raftchaos.capture.unavailable import CaptureUnavailable
     from raftchaos.cli.captured_command import exit_like, note, run_captured
-    from raftchaos.cli.local_peer import ensure_peer
+    from raftchaos.cli.contexts import credentials_for
+    from raftchaos.cli.local_peer import ensure_peer, keep_peer_after_exec
 
     peers = ensure_peer(peers, (), for_capture=True)
     # The program will trust the certificates that the peer returns. If no local peer runs, the call must therefore not
@@ -78,6 +79,8 @@ def command(program: tuple[str, ...], ca_files: tuple[Path, ...], hosts: tuple[s
     except CaptureUnavailable as error:
         note(f"{error.message}; only the proxies that you have added are used")
     proxies = call_peer(peers, lambda client: client.proxies(), allow_fallback=False)
+    addresses, _ = credentials_for(peers, allow_fallback=False)
+    keep_peer_after_exec(addresses[0])
     return _exec_without_capture(program, [proxy for proxy in proxies if not proxy.temporary], ca_files)
 
 

@@ -111,8 +111,8 @@ from raftchaos.config import (
 )
 @click.option("--for-run", is_flag=True, hidden=True, help="Set by `raftchaos run`, which submits a task right away.")
 @click.option("--temporary", is_flag=True, hidden=True, help="Stop when unused. Standard input is the usage lock.")
-@click.option("--scratch", is_flag=True, hidden=True, help="Use a new data directory, and delete it at the end.")
-def command(config: Path | None, for_run: bool, temporary: bool, scratch: bool, **flags: object) -> int:
+@click.option("--scratch", hidden=True, help="Use a new data directory in this folder, and delete it at the end.")
+def command(config: Path | None, for_run: bool, temporary: bool, scratch: str | None, **flags: object) -> int:
     """Run a peer until Ctrl-C or SIGTERM.
 
     The first peer creates a cluster; others join it. A peer that was a member before finds its cluster from its data
@@ -131,7 +131,8 @@ def command(config: Path | None, for_run: bool, temporary: bool, scratch: bool, 
     flag_values = {name.replace("_", "-"): value for name, value in flags.items()}
     with contextlib.ExitStack() as cleanup:
         if scratch:
-            flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftchaos-peer-"))
+            Path(scratch).mkdir(mode=0o700, exist_ok=True)
+            flag_values["data-dir"] = cleanup.enter_context(tempfile.TemporaryDirectory(dir=scratch))
         settings = load_settings(config, flag_values)
 
         from raftchaos.identity.unix_socket import server_socket_path, usage_lock_path

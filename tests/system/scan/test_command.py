@@ -7,6 +7,7 @@ import json
 import os
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -17,6 +18,7 @@ from typing import Any
 import psutil
 import pytest
 
+from raftchaos.address import parse_address
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, remove_stale_socket
 from raftchaos.scan.plan import StartProblem
 from raftchaos.subprocesses.ports import free_port
@@ -290,7 +292,7 @@ def test_two_projects_with_one_address_scan_at_once_and_leave_nothing(project: P
             (project.folder / "go").touch()
         assert (first.returncode, second.returncode) == (1, 1)
         wait_until(lambda: not project.processes() and not other.processes(), 30, "both peers have ended")
-        assert not list(other.folder.glob("raftchaos-peer-*"))
+        assert not list(other.folder.glob("state/**/scratch/*"))
     assert os.listdir(runtime_folder) == ["starting"]
 
 
@@ -326,3 +328,48 @@ def test_a_console_keeps_the_peer_of_a_scan_running(project: Project) -> None:
     ((_, console),) = project.endless
     console.kill()
     wait_until(lambda: not project.processes(), 30, "the peer has ended after its last user")
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_a_killed_scratch_peer_does_not_keep_the_ports_of_its_proxies(project: Project) -> None:
+    config = project.folder / "chaos/peer.yaml"
+    proxy = {"name": "users", "listen": f"127.0.0.1:{free_port()}", "upstream": f"127.0.0.1:{project.dependency_port}"}
+    config.write_text(json.dumps(json.loads(config.read_text()) | {"proxies": [proxy]}))
+    with socket.create_server(parse_address(project.peer_address)), waiting_scan(project) as scan:
+        (peer,) = (child for child in psutil.Process(scan.pid).children() if "--scratch" in child.cmdline())
+        peer.kill()
+        scan.kill()
+    wait_until(lambda: len(project.processes()) == 1, 60, "only the proxy process is left")
+    project.scan("--dry-run", "--url", f"{project.origin}/account", "--", *project.service, code=0)
+    wait_until(lambda: not project.processes(), 30, "all processes have ended")
+    assert not list(project.folder.glob("state/**/scratch/*"))
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_exec_without_capture_keeps_the_peer_of_a_scan_running(project: Project) -> None:
+    program = "touch running; until [ -e end ]; do sleep 0.1; done"
+    # A captured program cannot capture. The outer `exec` ends as soon as the program of the inner one runs.
+    script = f"raftchaos exec -- sh -c '{program}' & until [ -e running ]; do sleep 0.1; done"
+    with waiting_scan(project):
+        project.type(f"raftchaos exec -- sh -c {shlex.quote(script)} >exec.log 2>&1")
+    project.type("raftchaos status")
+    (project.folder / "end").touch()
+    wait_until(lambda: not project.processes(), 30, "the peer has ended after its last user")
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_no_login_keeps_a_halt_from_the_local_peer(project: Project) -> None:
+    def halt() -> None:
+        halt_id = json.loads(project.type("raftchaos halt -o json"))["id"]
+        assert halt_id in project.type("XDG_CONFIG_HOME=/nonexistent raftchaos resume")
+
+    project.start("raftchaos peer --config chaos/peer.yaml")
+    project.type("raftchaos status --wait")
+    token = json.loads(project.type("raftchaos token create reader --role viewer -o json"))["token"]
+    project.type(f"RAFTCHAOS_TOKEN={token} raftchaos login {project.peer_address}")
+    halt()
+    logins = project.folder / "config/raftchaos/contexts.json"
+    logins.write_text(logins.read_text().replace(project.peer_address, f"127.0.0.1:{free_port()}"))
+    halt()
+    logins.write_text("damaged")
+    halt()
