@@ -11,12 +11,14 @@ import contextlib
 import fcntl
 import os
 import socket
+import zlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import HostEnvironmentError
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.portability import short_socket_path
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
@@ -54,6 +56,9 @@ def join_shared_peer(folder: Path) -> Iterator[Member]:
     Raises:
         HostEnvironmentError: The peer does not start.
     """
+    if runtime_folder := os.environ.get(RUNTIME_DIR_VARIABLE):
+        # Only processes with the same runtime folder can reach the same peer.
+        folder = folder.with_name(f"{folder.name}-{zlib.crc32(os.fsencode(runtime_folder)):x}")
     folder.mkdir(mode=0o700, exist_ok=True)
     connection, member = _join(folder)
     # A forked child that outlives this process must not keep the peer alive.

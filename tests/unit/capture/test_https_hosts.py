@@ -25,6 +25,7 @@ from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import Refused, UsageError
 from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.model.scan.untouched import UntouchedReason
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.testing.chaos import Chaos
@@ -98,7 +99,7 @@ def company_peer(tmp_path_factory: pytest.TempPathFactory, network: Network) -> 
 
 def environment_with(**variables: str) -> dict[str, str]:
     """Return an environment without the proxies and CA bundles that the test run itself may have."""
-    return {"PATH": os.environ["PATH"], **variables}
+    return {"PATH": os.environ["PATH"], RUNTIME_DIR_VARIABLE: os.environ[RUNTIME_DIR_VARIABLE], **variables}
 
 
 def client_command(calls: Sequence[tuple[str, Path | str]]) -> list[str]:
