@@ -23,6 +23,7 @@ _DISTINCTIVE_VERB: Final = re.compile(
 _SHORT_VERB: Final = re.compile(
     r"\b(?:bulk|batch|mass|force|hard|factory)?"
     r"(?:del|rm|drop|wipe|erase|clear|clean|flush|reset|prune|empty|trash|discard|evict|expire|unlink|nuke"
+    r"|obliterate|refund(?!s)|void"
     r"|overwrite|restore|revert|rollback|rotate|regenerate"
     r"|(?:bulk|batch|mass) ?(?:set|update|edit|replace)"  # Without a filter, these overwrite every record.
     r"|cancel|abort|kill|stop|halt|drain|disable|suspend|ban|restart|reboot"
