@@ -2,7 +2,7 @@
 
 The peer is started only if none is running and the user did not pass `--peer`. It begins as a *temporary* peer, which
 stops by itself when no command uses it (see `raftchaos.identity.usage_lock`). A scan leaves it at that. `run` and
-`exec` make it permanent once it is ready, because the user's service stays connected to its proxies.
+`exec` make a peer that they have started permanent, because the user's service stays connected to its proxies.
 
 A scan whose usual address is taken by someone else starts a *scratch* peer: a temporary one with free ports and a data
 directory that is deleted afterward.
@@ -64,6 +64,7 @@ _SAFE_PROXY_SETTINGS: Final = frozenset({"name", "listen", "upstream", "certific
 The setting `cluster` is the port range for proxying a clustered service, such as Kafka.
 """
 _LOG_TAIL_CHARACTERS: Final = 2_000  # An error message quotes this much of the end of the peer's log.
+_STARTUP_LOCK_SECONDS: Final = 180.0  # Several commands may be ahead, each of which starts a peer.
 _POLL_INTERVAL_SECONDS: Final = 0.02
 
 
@@ -192,7 +193,9 @@ def _permanent_peer(*, include_projects: bool) -> str | None:
     peers = [
         peer for peer in local_peers() if not peer.is_temporary and (include_projects or not peer.belongs_to_project)
     ]
-    return choose_peer(peers) if peers else None
+    if not peers or was_killed(DEFAULT_API):  # Faults that were meant for a killed peer must not go to another one.
+        return None
+    return choose_peer(peers)
 
 
 def _use_or_start_peer(plan: _PeerPlan, stack: contextlib.ExitStack) -> str:
@@ -242,7 +245,14 @@ def _check_may_start(plan: _PeerPlan, no_start_reason: str = "") -> None:
 def _check_running_peer(plan: _PeerPlan) -> None:
     """Raise `Conflict` if the user's peer at the project's address does not match the project."""
     listen = plan.settings.listen
-    if plan.config is None or not find_socket(listen):
+    if not find_socket(listen):
+        return
+    if plan.config is None:
+        if any(peer.address == listen and peer.is_temporary and peer.belongs_to_project for peer in local_peers()):
+            raise Conflict(
+                f"the peer at {listen} belongs to the scan of a project",
+                hint=f"wait for the end of that scan, or use its peer anyway with --peer {listen}",
+            )
         return
     if not plan.is_running():
         raise Conflict(
@@ -294,7 +304,17 @@ def _startup_lock() -> Iterator[None]:
 
     lock = open_lock(runtime_directory() / "starting")
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        deadline = time.monotonic() + _STARTUP_LOCK_SECONDS
+        while True:
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                break
+            if time.monotonic() > deadline:
+                raise HostEnvironmentError(
+                    f"another raftchaos command has been starting a peer for over {_STARTUP_LOCK_SECONDS:g} s",
+                    hint="resume or end that command, and try again",
+                )
+            time.sleep(_POLL_INTERVAL_SECONDS)
         yield
     finally:
         os.close(lock)

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from raftchaos.address import DEFAULT_API
-from raftchaos.cli import AUTO_PEER
+from raftchaos.cli import AUTO_PEER, local_peer
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.client import Client
-from raftchaos.errors import Unreachable, UsageError
+from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.identity import unix_socket
 from raftchaos.portability import short_socket_path
 
@@ -122,3 +122,24 @@ def test_a_killed_peer_with_its_own_address_falls_back_only_to_its_cluster(own_p
         credentials_for(AUTO_PEER)
     write_context("default", Login([REMOTE_ADDRESS, address], "rct_token", "its CA"))
     assert credentials_for(AUTO_PEER)[0] == [REMOTE_ADDRESS, address]
+
+
+def test_faults_for_a_killed_peer_do_not_go_to_another_local_one(own_peer: socket.socket) -> None:
+    other_address = "127.0.0.1:7490"
+    own_peer.close()
+    with socket.socket(socket.AF_UNIX) as other_peer:
+        with short_socket_path(unix_socket.server_socket_path(other_address)) as name:
+            other_peer.bind(name)
+        other_peer.listen()
+        unix_socket.describe_peer(other_address, belongs_to_project=False)
+        with (
+            pytest.raises(Unreachable, match="was killed"),
+            local_peer.temporary_peer(AUTO_PEER, (), needs_proxies=True),
+        ):
+            pass
+
+
+def test_a_command_does_not_wait_forever_for_another_to_start_a_peer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_peer, "_STARTUP_LOCK_SECONDS", 0.1)
+    with local_peer._startup_lock(), pytest.raises(HostEnvironmentError, match="another raftchaos command"):
+        local_peer.ensure_peer(AUTO_PEER, ())
