@@ -19,6 +19,7 @@ from raftchaos.errors import RaftchaosError, Unreachable
 from raftchaos.hints import RunCommand
 
 if TYPE_CHECKING:
+    from raftchaos.identity.unix_socket import LocalPeer
     from raftchaos.model.api.cluster import HaltAnswer
 
 
@@ -37,9 +38,12 @@ def command(reason: str, peers: str, output: str) -> None:
     """
     from raftchaos.identity.unix_socket import local_peers
 
-    addresses = [peer.address for peer in local_peers()] if peers.removeprefix(HTTP_PREFIX) == AUTO_PEER else []
+    running_peers = local_peers() if peers.removeprefix(HTTP_PREFIX) == AUTO_PEER else []
+    addresses = [peer.address for peer in running_peers]
     try:
-        response = _halt_local_peer(reason) if addresses else call_peer(peers, lambda client: client.halt(reason))
+        response = (
+            _halt_locally(running_peers, reason) if addresses else call_peer(peers, lambda client: client.halt(reason))
+        )
     except Unreachable as error:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
@@ -57,14 +61,29 @@ def command(reason: str, peers: str, output: str) -> None:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
 
 
-def _halt_local_peer(reason: str) -> HaltAnswer:
+def _halt_locally(running_peers: list[LocalPeer], reason: str) -> HaltAnswer:
+    """Halt the user's peer, and also those of all scans, whose addresses the user has not chosen and may not know."""
+    from raftchaos.cli.contexts import local_address
+
+    address = None
+    try:
+        address = local_address()
+        return _halt_local_peer(address, reason)
+    finally:
+        for peer in running_peers:
+            if peer.is_temporary and peer.address != address:
+                try:
+                    _halt_as_local_user(peer.address, reason)
+                except RaftchaosError as error:
+                    print_note(f"warning: could not halt the scan at {peer.address}: {error.message}")
+                else:
+                    print_note(f"note: halted the scan at {peer.address}")
+
+
+def _halt_local_peer(address: str, reason: str) -> HaltAnswer:
     """Halt the cluster of the user's running peer, even if a login or a token is unusable: its socket needs neither."""
-    import asyncio
+    from raftchaos.cli.contexts import credentials_for, read_contexts
 
-    from raftchaos.cli.contexts import credentials_for, local_address, read_contexts
-    from raftchaos.client import Client
-
-    address = local_address()
     try:
         for login in read_contexts().values():
             if address not in login.peers:
@@ -74,6 +93,13 @@ def _halt_local_peer(reason: str) -> HaltAnswer:
             return call_peer(AUTO_PEER, lambda client: client.halt(reason))
     except RaftchaosError as error:
         print_note(f"note: {error.message}; halting as the local user instead")
+    return _halt_as_local_user(address, reason)
+
+
+def _halt_as_local_user(address: str, reason: str) -> HaltAnswer:
+    import asyncio
+
+    from raftchaos.client import Client
 
     async def halt() -> HaltAnswer:
         async with Client(address) as client:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shlex
 import signal
 import socket
@@ -373,3 +374,12 @@ def test_no_login_keeps_a_halt_from_the_local_peer(project: Project) -> None:
     halt()
     logins.write_text("damaged")
     halt()
+
+
+@pytest.mark.usefixtures("runtime_folder")
+def test_a_halt_also_reaches_a_scan_whose_peer_has_other_ports(project: Project) -> None:
+    project.start(f"raftchaos peer --config chaos/peer.yaml --data-dir {project.folder}/other")
+    project.type("raftchaos status --wait")
+    with waiting_scan(project):
+        (address,) = re.findall(r"halted the scan at (\S+)", project.type("raftchaos halt 2>&1 || true"))
+        assert address != project.peer_address
