@@ -16,6 +16,7 @@ from msgspec.structs import asdict
 
 from raftchaos.address import HTTP_PREFIX, parse_peers
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
+from raftchaos.cli.options import is_peer_named
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
 from raftchaos.files import absolute_path, write_atomically
 
@@ -123,10 +124,7 @@ def credentials_for(peer_option: str, *, allow_fallback: bool = True) -> tuple[l
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
-    if peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER:
-        peers = require_addresses(peer_option)
-    else:
-        peers = [local_address()]
+    peers = require_addresses(peer_option) if is_peer_named(peer_option) else [local_address()]
     login = next((candidate for candidate in logins.values() if set(peers) & set(candidate.peers)), None)
     if token:
         has_ca_fingerprint = "@" in token  # Such a token ends with the fingerprint of the cluster's CA.

@@ -33,8 +33,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, HTTP_PREFIX, is_loopback, parse_address, parse_port_range
-from raftchaos.cli import AUTO_PEER
+from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
+from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.project import find_config
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
 from raftchaos.hints import RunCommand
@@ -294,7 +294,7 @@ def _names_cluster(peers: str) -> bool:
     """Return whether `--peer`, a token or a stored login identifies a cluster."""
     from raftchaos.cli.contexts import TOKEN_VARIABLE, read_contexts
 
-    return peers.removeprefix(HTTP_PREFIX) != AUTO_PEER or bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
+    return is_peer_named(peers) or bool(os.environ.get(TOKEN_VARIABLE) or read_contexts())
 
 
 @contextlib.contextmanager

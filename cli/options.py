@@ -50,6 +50,11 @@ class CommandGroup(click.Group):
             )
 
 
+def is_peer_named(peer_option: str) -> bool:
+    """Return whether a value of `--peer` has addresses. `--insecure` puts a prefix even before the default."""
+    return peer_option.removeprefix(HTTP_PREFIX) != AUTO_PEER
+
+
 def duration_seconds(text: str) -> float:
     """Parse a duration such as 90, 90s, 1m30s, 1.5m, 12h or 30d into seconds. Use this as a click option's `type`."""
     parts = _DURATION_PART.findall(str(text))

@@ -15,9 +15,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from raftchaos.address import HTTP_PREFIX
-from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.contexts import credentials_for, require_addresses
-from raftchaos.cli.options import client_options
+from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import colorize, escape, show, table
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
@@ -61,7 +60,7 @@ def command(config: Path | None, peers: str, output: str) -> int:
         settings = peer_settings({"data-dir": "."}, config_values)
         disk_check = Check("data directory", "failed", error.message, ("peers",), str(error.hint))
         data_dir_exists = False
-    peers_given = peers.removeprefix(HTTP_PREFIX) != AUTO_PEER
+    peers_given = is_peer_named(peers)
     start_command = (
         "raftchaos peer" if peers_given or config is None else f"raftchaos peer --config {shlex.quote(str(config))}"
     )

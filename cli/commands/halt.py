@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.address import HTTP_PREFIX
 from raftchaos.cli import AUTO_PEER
 from raftchaos.cli.connection import call_peer
-from raftchaos.cli.options import client_options
+from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.errors import RaftchaosError, Unreachable
 from raftchaos.hints import RunCommand
@@ -38,11 +37,13 @@ def command(reason: str, peers: str, output: str) -> None:
     """
     from raftchaos.identity.unix_socket import local_peers
 
-    running_peers = local_peers() if peers.removeprefix(HTTP_PREFIX) == AUTO_PEER else []
+    running_peers = [] if is_peer_named(peers) else local_peers()
     addresses = [peer.address for peer in running_peers]
     try:
         response = (
-            _halt_locally(running_peers, reason) if addresses else call_peer(peers, lambda client: client.halt(reason))
+            _halt_peer_and_scans(running_peers, reason)
+            if addresses
+            else call_peer(peers, lambda client: client.halt(reason))
         )
     except Unreachable as error:
         hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
@@ -61,7 +62,7 @@ def command(reason: str, peers: str, output: str) -> None:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
 
 
-def _halt_locally(running_peers: list[LocalPeer], reason: str) -> HaltAnswer:
+def _halt_peer_and_scans(running_peers: list[LocalPeer], reason: str) -> HaltAnswer:
     """Halt the user's peer, and also those of all scans, whose addresses the user has not chosen and may not know."""
     from raftchaos.cli.contexts import local_address
 
@@ -69,7 +70,7 @@ def _halt_locally(running_peers: list[LocalPeer], reason: str) -> HaltAnswer:
     try:
         address = local_address()
         return _halt_local_peer(address, reason)
-    finally:
+    finally:  # The scans must stop even if the choice of the peer is ambiguous, or its halt fails.
         for peer in running_peers:
             if peer.is_temporary and peer.address != address:
                 try:

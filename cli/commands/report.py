@@ -6,7 +6,6 @@ A *task* is an experiment that the cluster has accepted.
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -16,9 +15,6 @@ from raftchaos.cli.files import check_report, report_text, write_reports
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.views.output import emit, print_note
 from raftchaos.report import FORMATS
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.command("report")

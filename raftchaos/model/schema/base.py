@@ -91,7 +91,7 @@ class SpecModel(Struct, metaclass=_KeywordOnlyMeta, frozen=True, rename="camel")
     """
 
     removed_fields: ClassVar[Mapping[str, str]] = {}
-    """For each field that no longer exists, what to use instead. The text follows "expected" in the error message."""
+    """For each field that no longer exists, what to use instead. The text follows "expected" or "Use" in an error."""
 
     @classmethod
     def normalize(cls, data: Mapping[str, Any]) -> Mapping[str, Any]:
