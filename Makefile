@@ -21,7 +21,7 @@ export OPENBLAS_NUM_THREADS := 1
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
-	@echo "make test         run unit tests, short simulations and a smoke test of real peers (four to eight minutes on two cores)"
+	@echo "make test         run unit tests, short simulations and a smoke test of real peers (three to eight minutes on two cores)"
 	@echo "make coverage     run the same tests, and report their line coverage in build/coverage"
 	@echo "make test-simulations run the tests that check many random seeds and simulated histories"
 	@echo "make simulate     simulate clusters in virtual time: SEEDS=1000 runs many, SEED=17 replays one with its trace"
