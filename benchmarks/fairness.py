@@ -30,9 +30,9 @@ from benchmarks.proxies import listening_process
 from benchmarks.report import cell, machine, quantiles, show, spread, table
 from benchmarks.traffic import REDIS_SET, REQUEST, RESPONSE, close, open_clients
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 
 _PAUSE_SECONDS = 0.001
 _TIMEOUT_SECONDS = 120

@@ -12,7 +12,7 @@ import aiohttp
 
 from benchmarks.report import quantiles
 from benchmarks.traffic import REQUEST, RESPONSE, close, open_clients
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster
 

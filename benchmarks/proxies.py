@@ -21,13 +21,13 @@ import aiohttp
 import psutil
 
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
-from raftchaos.files import write_atomically
-from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.network.http_client import http_session
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.clock import SystemClock
+from raftchaos.system.files import write_atomically
 
 LATENCY = "latency"
 BANDWIDTH = "bandwidth"

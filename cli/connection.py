@@ -16,11 +16,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from raftchaos.address import DEFAULT_API
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.views.output import PEERS_META_KEY, add_peer_option, command_with_peer, typed_command
 from raftchaos.errors import START_A_PEER, RaftchaosError
 from raftchaos.hints import Hint, InspectWith, RunCommand
+from raftchaos.network.address import DEFAULT_API
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from raftchaos.address import HTTP_PREFIX, parse_peers
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.cli.options import is_peer_named
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
-from raftchaos.files import absolute_path, write_atomically
+from raftchaos.network.address import HTTP_PREFIX, parse_peers
+from raftchaos.system.files import absolute_path, write_atomically
 
 if TYPE_CHECKING:
     from raftchaos.client import Credentials

@@ -20,9 +20,9 @@ import click
 from raftchaos import limits
 from raftchaos.cli.views.output import add_peer_option, print_note, sanitize, typed_arguments, typed_command
 from raftchaos.errors import InvalidDocument, RaftchaosError, UsageError
-from raftchaos.files import read_bytes, read_regular_file
 from raftchaos.hints import DidYouMean, Hint, RunCommand
 from raftchaos.report import format_for_path, render_reports
+from raftchaos.system.files import read_bytes, read_regular_file
 
 if TYPE_CHECKING:
     from raftchaos.model.api.report import TaskReport

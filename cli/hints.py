@@ -15,12 +15,12 @@ import contextlib
 from collections.abc import Awaitable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from raftchaos.address import describe_address_change
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.errors import RaftchaosError
 from raftchaos.model.faults.proxy import PROXY_FAULTS
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import ReasonCategory, Verdict
+from raftchaos.network.address import describe_address_change
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

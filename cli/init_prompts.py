@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from raftchaos.address import format_address
 from raftchaos.cli.init_application import read_password
 from raftchaos.cli.options import Milliseconds
 from raftchaos.errors import UsageError
+from raftchaos.network.address import format_address
 from raftchaos.onboarding.dependencies import Dependency, find_socket_owners, list_tcp_sockets, rank_dependencies
 from raftchaos.onboarding.experiments import MAX_BELOW_MS, HealthCriteria, parse_dependency, parse_status
 from raftchaos.onboarding.login import FormCredentials

@@ -33,7 +33,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from raftchaos.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
 from raftchaos.cli.options import is_peer_named
 from raftchaos.cli.project import find_config
 from raftchaos.errors import Conflict, HostEnvironmentError, Refused, Unreachable
@@ -51,6 +50,7 @@ from raftchaos.identity.unix_socket import (
     was_killed,
 )
 from raftchaos.identity.usage_lock import UsageLock
+from raftchaos.network.address import DEFAULT_API, is_loopback, parse_address, parse_port_range
 from raftchaos.subprocesses import spawn
 
 if TYPE_CHECKING:
@@ -183,7 +183,7 @@ class _PeerPlan:
 
     def is_running(self) -> bool:
         """Return whether this very peer is running, which it shows by locking its data directory."""
-        from raftchaos.files import is_locked
+        from raftchaos.system.files import is_locked
 
         return is_locked(self.settings.data_dir / "lock")
 
@@ -300,7 +300,7 @@ def _names_cluster(peers: str) -> bool:
 @contextlib.contextmanager
 def _startup_lock() -> Iterator[None]:
     """Hold a lock so that concurrent commands start only one peer. Raises `HostEnvironmentError`."""
-    from raftchaos.files import open_lock
+    from raftchaos.system.files import open_lock
 
     lock = open_lock(runtime_directory() / "starting")
     try:
@@ -334,8 +334,8 @@ def manual_start_reason(settings: PeerSettings, config_values: Mapping[str, Any]
         settings: The peer's effective settings.
         config_values: The contents of its configuration file.
     """
-    from raftchaos.files import is_locked
     from raftchaos.peer.recovery import inspect_directory
+    from raftchaos.system.files import is_locked
 
     unsafe_setting = next((key for key in config_values if key not in _SAFE_PEER_SETTINGS), None)
     if unsafe_setting is not None:
@@ -411,7 +411,7 @@ def _started_peer(plan: _PeerPlan, *, for_run: bool) -> Iterator[tuple[spawn.Pro
 def _remove_killed_scratch_peers(folder: Path) -> None:
     """Remove the data of killed scratch peers, and their proxy processes, which hold ports and are never adopted."""
     from raftchaos.faults.reaper.supervisor import reaper_lock_path
-    from raftchaos.files import is_locked
+    from raftchaos.system.files import is_locked
 
     for raft_folder in list(folder.glob("*/raft")):  # A peer creates this folder only after it has taken its lock.
         data_dir = raft_folder.parent

@@ -9,9 +9,9 @@ from typing import Any, Final, TypeVar
 
 import click
 
-from raftchaos.address import HTTP_PREFIX
 from raftchaos.cli import AUTO_PEER, PEER_VARIABLE
 from raftchaos.errors import UsageError
+from raftchaos.network.address import HTTP_PREFIX
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")

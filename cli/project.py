@@ -31,8 +31,8 @@ def find_config(files: Sequence[Path]) -> Path | None:
 def running_project_peer() -> str | None:
     """Return the API address of the peer of `./chaos/peer.yaml`, or None if it is not running."""
     from raftchaos.config import load_settings
-    from raftchaos.files import is_locked
     from raftchaos.identity.unix_socket import find_socket
+    from raftchaos.system.files import is_locked
 
     try:
         if (config := find_config(())) is None:

@@ -16,7 +16,6 @@ from typing import Final
 
 from raftchaos.cli.views.output import as_yaml, sanitize
 from raftchaos.errors import UsageError
-from raftchaos.files import read_text
 from raftchaos.model.api.scan_report import AcceptedFinding, ReportedFinding
 from raftchaos.model.scan.results import Finding, ScanResult
 from raftchaos.model.schema.secrets import HIDDEN
@@ -34,6 +33,7 @@ from raftchaos.report.scan.experiments import (
     requests_of_experiment,
 )
 from raftchaos.report.scan.summary import build_scan_report
+from raftchaos.system.files import read_text
 
 _COMMENT_WIDTH: Final = 100
 _ACCEPTED_HEADER: Final = """\

@@ -23,8 +23,10 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from raftchaos import limits, portability
-from raftchaos.address import (
+from raftchaos import limits
+from raftchaos.errors import InvalidDocument, UsageError
+from raftchaos.hints import InspectWith
+from raftchaos.network.address import (
     DEFAULT_API,
     is_host,
     is_loopback,
@@ -33,9 +35,8 @@ from raftchaos.address import (
     parse_port_range,
     parse_service,
 )
-from raftchaos.errors import InvalidDocument, UsageError
-from raftchaos.files import absolute_path, read_text
-from raftchaos.hints import InspectWith
+from raftchaos.system import portability
+from raftchaos.system.files import absolute_path, read_text
 
 if TYPE_CHECKING:
     from raftchaos.model.notifiers import NotifierSettings

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 import click
 
-from raftchaos.address import is_loopback, parse_address
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import peer_option
 from raftchaos.cli.views.output import emit
 from raftchaos.errors import UsageError
+from raftchaos.network.address import is_loopback, parse_address
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from raftchaos.address import HTTP_PREFIX
 from raftchaos.cli.contexts import credentials_for, require_addresses
 from raftchaos.cli.options import client_options, is_peer_named
 from raftchaos.cli.views.output import colorize, escape, show, table
 from raftchaos.config import peer_settings, read_config
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.identity.unix_socket import find_socket, local_peers
+from raftchaos.network.address import HTTP_PREFIX
 
 if TYPE_CHECKING:
     from raftchaos.onboarding.preflight import Check

@@ -13,7 +13,10 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 import click
 
-from raftchaos.address import (
+from raftchaos.cli.connection import call_peer
+from raftchaos.cli.options import peer_option
+from raftchaos.errors import UsageError
+from raftchaos.network.address import (
     describe_address_change,
     is_ip_address,
     is_loopback,
@@ -21,9 +24,6 @@ from raftchaos.address import (
     parse_address,
     parse_service,
 )
-from raftchaos.cli.connection import call_peer
-from raftchaos.cli.options import peer_option
-from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.faults import ProxyView

@@ -21,10 +21,10 @@ from raftchaos.cli.views.dry_run import preview_parts
 from raftchaos.cli.views.output import escape, show, table, to_builtins
 from raftchaos.cli.views.task import task_exit_code, task_parts
 from raftchaos.errors import InvalidDocument, NotFound, RaftchaosError, Refused, RevertFailed, UsageError
-from raftchaos.files import absolute_path
 from raftchaos.hints import InspectWith
 from raftchaos.model.api.faults import ObservedFault
 from raftchaos.model.state.runs import TOUCHED_COUNTER
+from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

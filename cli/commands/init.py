@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from raftchaos.address import describe_address_change, is_loopback, parse_address
 from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, client_options
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
 from raftchaos.config import load_settings, peer_settings, sanitize_name
 from raftchaos.errors import Conflict, UsageError
-from raftchaos.files import absolute_path, is_locked, read_text
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
+from raftchaos.network.address import describe_address_change, is_loopback, parse_address
+from raftchaos.system.files import absolute_path, is_locked, read_text
 
 if TYPE_CHECKING:
     from raftchaos.cli.init_application import ApplicationOptions

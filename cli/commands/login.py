@@ -13,7 +13,7 @@ from raftchaos.cli.contexts import TOKEN_VARIABLE, Login, contexts_file, require
 from raftchaos.cli.options import output_option
 from raftchaos.cli.views.output import escape, show
 from raftchaos.errors import UsageError
-from raftchaos.files import read_text
+from raftchaos.system.files import read_text
 
 if TYPE_CHECKING:
     from raftchaos.model.api.cluster import ClusterStatus

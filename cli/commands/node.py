@@ -21,7 +21,7 @@ from raftchaos.cli.options import CommandGroup, client_options, output_option
 from raftchaos.cli.views.nodes import nodes_table
 from raftchaos.cli.views.output import escape, format_value, show, split_camel_case, table, to_builtins
 from raftchaos.errors import Refused, UsageError
-from raftchaos.files import absolute_path
+from raftchaos.system.files import absolute_path
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

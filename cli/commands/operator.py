@@ -98,11 +98,11 @@ def run_command(
 
     from raftchaos.cli.contexts import credentials_for
     from raftchaos.client import Client
-    from raftchaos.kubernetes import SERVICE_ACCOUNT
-    from raftchaos.logs import set_up
     from raftchaos.model.schema.names import SYSTEM_NAMESPACES
+    from raftchaos.network.kubernetes import SERVICE_ACCOUNT
     from raftchaos.operator.main import OperatorSettings, run_operator
     from raftchaos.operator.policy import OperatorPolicy
+    from raftchaos.system.logs import set_up
 
     target_limits = {
         name: limit for name, limit in (("maxNodes", max_nodes), ("maxPods", max_pods)) if limit is not None

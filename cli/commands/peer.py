@@ -12,13 +12,13 @@ from pathlib import Path
 
 import click
 
-from raftchaos.address import DEFAULT_API
 from raftchaos.config import (
     DEFAULT_RAFT_LISTEN,
     LOG_FORMATS,
     LOG_LEVELS,
     load_settings,
 )
+from raftchaos.network.address import DEFAULT_API
 
 
 @click.command("peer")

@@ -16,7 +16,7 @@ from raftchaos.cli.connection import call_peer
 from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.views.output import escape, format_utc, show, table
 from raftchaos.errors import Conflict, UsageError
-from raftchaos.files import write_atomically
+from raftchaos.system.files import write_atomically
 
 if TYPE_CHECKING:
     from raftchaos.client import Client

@@ -18,14 +18,13 @@ import logging
 from collections.abc import Coroutine
 from typing import Any, Final
 
-from raftchaos import limits, logs
+from raftchaos import limits
 from raftchaos.agent import reconcile
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
 from raftchaos.agent.run_status import LocalRun, LocalRunPhase, RunReporter
 from raftchaos.agent.start_throttle import StartThrottle
 from raftchaos.agent.wakeups import wait_for_event
-from raftchaos.clock import Backoff
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.fsm.commands import RunActive, RunFinished, StartRun
 from raftchaos.core.planning.blast_radius import fault_keys
@@ -35,6 +34,8 @@ from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.state.resolved import ResolvedStep
 from raftchaos.model.state.runs import TOUCHED_COUNTER, RunId, RunStatus
 from raftchaos.model.state.statuses import InterruptReason
+from raftchaos.system import logs
+from raftchaos.system.clock import Backoff
 
 _TICK_SECONDS: Final = 0.25  # The longest pause between two iterations while there are runs.
 _REQUEST_RETRY_SECONDS: Final = 1.0  # The delay before a refused run is requested again.

@@ -14,12 +14,12 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from raftchaos.clock import Clock
 from raftchaos.core.evaluation.reach import timed_sources
 from raftchaos.core.evaluation.samples import CallTimings, CallTimingSource, ProbeSample, TaskSample
 from raftchaos.core.stats.call_log import CallLog, RequestPeriod
 from raftchaos.core.stats.traffic_bucket import BucketTimings
 from raftchaos.model.state.tasks import Task
+from raftchaos.system.clock import Clock
 
 _IDLE_SECONDS: Final = 20
 """The number of seconds before a task that are sent, if no other task ran in them."""

@@ -16,13 +16,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError
-from raftchaos.files import open_lock
 from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.records import formats
 from raftchaos.records.files import check_format_versions, read_record, write_record
 from raftchaos.records.record import Count, Record
+from raftchaos.system.clock import Clock
+from raftchaos.system.files import open_lock
 
 _MAX_INCARNATION_STEP: Final = 2**20
 """The upper bound of a random increment to the incarnation.

@@ -29,7 +29,7 @@ from raftchaos.model.api.cluster import HaltAnswer
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
 from raftchaos.records.record import PeerMessage, Text
-from raftchaos.threads import shielded
+from raftchaos.system.threads import shielded
 
 _RETRY_INTERVAL_SECONDS: Final = 0.5  # How often an uncommitted halt is broadcast and proposed again.
 _DURABILITY_TIMEOUT_SECONDS: Final = 1.0  # How long a request waits for its halt to be committed or stored.

@@ -16,7 +16,14 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import (
+from raftchaos.core.ports.api_backend import ProxyRecord
+from raftchaos.core.ports.components import HasFileno
+from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
+from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.identity.tls_termination import check_certificate
+from raftchaos.identity.tls_upstream import check_upstream_tls_files
+from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
+from raftchaos.network.address import (
     HTTPS_PREFIX,
     format_address,
     is_ip_address,
@@ -26,13 +33,6 @@ from raftchaos.address import (
     parse_port_range,
     parse_service,
 )
-from raftchaos.core.ports.api_backend import ProxyRecord
-from raftchaos.core.ports.components import HasFileno
-from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, INNER_TLS_MODES, TlsFiles
-from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.identity.tls_termination import check_certificate
-from raftchaos.identity.tls_upstream import check_upstream_tls_files
-from raftchaos.model.schema.names import PROXY_NAME_RULE, is_proxy_name
 
 T = TypeVar("T")
 

@@ -31,7 +31,6 @@ from typing import Final
 from msgspec import structs
 
 from raftchaos import limits
-from raftchaos.address import HTTPS_PREFIX, parse_address, parse_service
 from raftchaos.agent.proxy_config import (
     ProxyConfig,
     bound_address,
@@ -42,7 +41,6 @@ from raftchaos.agent.proxy_config import (
     validate_proxy,
 )
 from raftchaos.agent.temporary_proxies import PeerResources, TemporaryProxyManager
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.components import HasFileno, ProxyControl
 from raftchaos.core.ports.proxy_spec import AUTO_CERTIFICATE, AnnouncedServers, ClusterSpec, ProxySpec, TlsFiles
@@ -51,8 +49,10 @@ from raftchaos.errors import Conflict, HostEnvironmentError, NotFound, Raftchaos
 from raftchaos.hints import InspectWith
 from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.network.address import HTTPS_PREFIX, parse_address, parse_service
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
+from raftchaos.system.clock import Clock, SystemClock
 
 _USAGE_WINDOW_SECONDS: Final = 60
 

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.planning.blast_radius import BlastRadius
 from raftchaos.model.state.runs import RunId
+from raftchaos.system.clock import Clock
 
 
 @dataclass(slots=True)

@@ -22,9 +22,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from raftchaos import limits, portability
-from raftchaos.address import is_ip_address
-from raftchaos.clock import Clock
+from raftchaos import limits
 from raftchaos.core.fsm.callers import CALLER, CERTIFICATE, INSECURE, SOCKET, TOKEN, Caller
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.api_backend import PeerServices
@@ -34,6 +32,9 @@ from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.identity.subjects import PEER, peer_mismatch, subject_of
 from raftchaos.identity.tokens import parse_api_token, verify_secret
 from raftchaos.model.state.roles import Role
+from raftchaos.network.address import is_ip_address
+from raftchaos.system import portability
+from raftchaos.system.clock import Clock
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from raftchaos.api.auth import Guard, ListenerPolicy
 from raftchaos.api.context import Context
 from raftchaos.api.routes import ROUTES
-from raftchaos.clock import Clock
 from raftchaos.core.ports.api_backend import PeerServices
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import HostEnvironmentError
@@ -19,6 +18,7 @@ from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.http_server.problems import problem_middleware
 from raftchaos.http_server.server import HttpServer
 from raftchaos.identity.unix_socket import publish_socket, unpublish_socket
+from raftchaos.system.clock import Clock
 
 _LISTEN_ERROR_REASONS = {
     errno.EADDRINUSE: "another program listens there",

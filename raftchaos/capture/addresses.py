@@ -10,7 +10,7 @@ import socket
 import struct
 from typing import Final
 
-from raftchaos.address import UNIX_PREFIX, format_address, unix_socket_name
+from raftchaos.network.address import UNIX_PREFIX, format_address, unix_socket_name
 
 MAX_SOCKADDR_BYTES: Final = 128
 """The size of `struct sockaddr_storage`."""

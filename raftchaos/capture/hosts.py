@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-from raftchaos.address import HTTPS_PREFIX, UNIX_PREFIX, is_host, is_wildcard_domain, parse_service
 from raftchaos.capture.addresses import canonical_host, family_of, split_address
+from raftchaos.network.address import HTTPS_PREFIX, UNIX_PREFIX, is_host, is_wildcard_domain, parse_service
 
 _RESOLVE_TIMEOUT_SECONDS: Final = 2.0
 _RESOLVE_INTERVAL_SECONDS: Final = 1.0

@@ -13,7 +13,11 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from raftchaos.address import (
+from raftchaos.capture.hosts import HostPattern
+from raftchaos.capture.process import ProcessOptions
+from raftchaos.client import Client
+from raftchaos.model.api.faults import ProxyView
+from raftchaos.network.address import (
     HTTP_PREFIX,
     HTTPS_PREFIX,
     UNIX_PREFIX,
@@ -22,10 +26,6 @@ from raftchaos.address import (
     matches_host,
     parse_service,
 )
-from raftchaos.capture.hosts import HostPattern
-from raftchaos.capture.process import ProcessOptions
-from raftchaos.client import Client
-from raftchaos.model.api.faults import ProxyView
 from raftchaos.subprocesses.trust_stores import configured_bundles
 
 _HTTPS_PORT: Final = 443

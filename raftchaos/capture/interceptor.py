@@ -14,12 +14,12 @@ import time
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from raftchaos.address import UNIX_PREFIX
 from raftchaos.capture.addresses import MAX_SOCKADDR_BYTES, decode_sockaddr, encode_sockaddr, socket_address
 from raftchaos.capture.listeners import Listener, ListenerTable, refuses_at_once
 from raftchaos.capture.messages import PassedUntouched, Route, RouteAnswer, RouteQuery
 from raftchaos.capture.notifications import ConnectCall, Notifications
 from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.network.address import UNIX_PREFIX
 
 _QUERY_TIMEOUT_SECONDS: Final = 8.0
 """The time after which the router counts as stopped. It exceeds the router's own timeouts."""

@@ -11,8 +11,8 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from raftchaos.address import unix_socket_name
 from raftchaos.capture.addresses import canonical_host, family_of, split_address
+from raftchaos.network.address import unix_socket_name
 
 # From linux/netlink.h, linux/sock_diag.h and linux/inet_diag.h.
 _NETLINK_SOCK_DIAG: Final = 4

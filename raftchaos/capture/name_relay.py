@@ -19,10 +19,10 @@ from functools import partial
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import format_address, is_host
 from raftchaos.capture.addresses import family_of, split_address
-from raftchaos.forward_proxy import HEAD_END, MAX_HEAD_BYTES
 from raftchaos.identity.tls_listener import wait_readable
+from raftchaos.network.address import format_address, is_host
+from raftchaos.network.forward_proxy import HEAD_END, MAX_HEAD_BYTES
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 
 _MAX_DESTINATIONS: Final = 64

@@ -19,9 +19,9 @@ import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from raftchaos import portability, syscalls
 from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.subprocesses import seccomp
+from raftchaos.system import portability, syscalls
 
 MAX_SUSPENDED_CALLS: Final = 1024
 """The number of notifications that can await a response. Further ones stay in the kernel's queue."""

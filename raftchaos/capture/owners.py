@@ -9,9 +9,9 @@ from typing import Final
 
 import psutil
 
-from raftchaos.address import unix_socket_name
 from raftchaos.capture.listeners import Listener, list_unix_listeners
 from raftchaos.capture.policy import Program
+from raftchaos.network.address import unix_socket_name
 
 _SOCKET_LINK_PREFIX: Final = "socket:["
 

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Final
 
-from raftchaos.address import format_address, is_loopback
 from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, UntouchedReason
-from raftchaos.well_known_services import SERVICES_BY_PORT, service_for_server
+from raftchaos.network.address import format_address, is_loopback
+from raftchaos.network.well_known_services import SERVICES_BY_PORT, service_for_server
 
 _TUNNEL_PROGRAMS: Final = re.compile(
     r"""

@@ -14,15 +14,6 @@ from dataclasses import dataclass, replace
 from typing import Final
 from weakref import WeakValueDictionary
 
-from raftchaos.address import (
-    HTTPS_PREFIX,
-    format_address,
-    is_ip_address,
-    is_wildcard_domain,
-    parse_address,
-    parse_service,
-    unix_socket_name,
-)
 from raftchaos.capture import policy
 from raftchaos.capture.addresses import canonical_host, split_address
 from raftchaos.capture.hosts import HostPattern, HostResolver, Prober, Reachability
@@ -40,6 +31,15 @@ from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.api.temporary_proxies import DatabaseProtocol
 from raftchaos.model.scan.results import UntouchedDestination
 from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.network.address import (
+    HTTPS_PREFIX,
+    format_address,
+    is_ip_address,
+    is_wildcard_domain,
+    parse_address,
+    parse_service,
+    unix_socket_name,
+)
 
 _PEER_TIMEOUT_SECONDS: Final = 4.0
 """The longest time for which a `connect()` waits for the peer."""

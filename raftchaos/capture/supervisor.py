@@ -29,7 +29,6 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos import portability
 from raftchaos.capture.interceptor import Interceptor
 from raftchaos.capture.messages import (
     MAX_MESSAGE_BYTES,
@@ -49,6 +48,7 @@ from raftchaos.capture.unavailable import CaptureUnavailable, UnavailableReason
 from raftchaos.errors import RaftchaosError
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.subprocesses import spawn
+from raftchaos.system import portability
 
 FORWARDED_SIGNALS: Final = (
     signal.SIGHUP,

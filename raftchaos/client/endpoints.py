@@ -15,11 +15,11 @@ from typing import Final
 
 from msgspec import Struct
 
-from raftchaos.address import is_loopback, parse_address
-from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.errors import RaftchaosError, Refused, Unreachable, UsageError
 from raftchaos.identity.unix_socket import find_socket, local_peers, usage_lock_path, was_killed
 from raftchaos.identity.usage_lock import UsageLock
+from raftchaos.network.address import is_loopback, parse_address
+from raftchaos.network.blocking_http import HttpEndpoint
 
 _LOCAL_CONNECT_TIMEOUT_SECONDS: Final = 0.5  # A local port responds at once.
 

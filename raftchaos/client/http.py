@@ -1,8 +1,8 @@
 """An asyncio interface to the blocking HTTP client, with a connection pool.
 
 Importing aiohttp would double the start-up time of a command such as `raftchaos status`. The API client therefore runs
-`raftchaos.blocking_http` in threads instead. This module never resends a request. A *peer* is the raftchaos process at
-the other end of a connection.
+`raftchaos.network.blocking_http` in threads instead. This module never resends a request. A *peer* is the raftchaos
+process at the other end of a connection.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, Final, TypeVar
 
-from raftchaos import portability
-from raftchaos.address import parse_address
-from raftchaos.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
 from raftchaos.errors import TooLarge
-from raftchaos.threads import DedicatedThread
+from raftchaos.network.address import parse_address
+from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint, ResponseTooLargeError
+from raftchaos.system import portability
+from raftchaos.system.threads import DedicatedThread
 
 T = TypeVar("T")
 

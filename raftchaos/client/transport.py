@@ -21,8 +21,6 @@ import msgspec
 from msgspec import Struct, field
 
 from raftchaos import limits
-from raftchaos.address import HTTP_PREFIX, parse_peers
-from raftchaos.blocking_http import EmptyResponseError
 from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError
 from raftchaos.client.http import NOT_A_PEER_HINT, ConnectError, ConnectionPool, IncompleteResponseError
 from raftchaos.errors import (
@@ -37,6 +35,8 @@ from raftchaos.errors import (
 from raftchaos.identity.unix_socket import choose_peer, local_peers
 from raftchaos.model.api.base import ApiResponse
 from raftchaos.model.sse import Decoder, ServerSentEvent
+from raftchaos.network.address import HTTP_PREFIX, parse_peers
+from raftchaos.network.blocking_http import EmptyResponseError
 
 PREFIX = "/api/v1"
 ATTEMPT_TIMEOUT_SECONDS = 5.0  # This is longer than a peer needs to report that it has no quorum.

@@ -12,12 +12,12 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.consensus.entries import OBSERVER_CHANGE, VOTER_CHANGE, MemberChange
 from raftchaos.consensus.notify import Waiters
 from raftchaos.consensus.raft.node import RaftNode
 from raftchaos.errors import Conflict, NoQuorum, NotFound, OutcomeUnknown, Refused
 from raftchaos.hints import RunCommand
+from raftchaos.network.address import parse_address
 
 _REMOVAL_REQUEST_INTERVAL: Final = 0.1
 """The seconds between a peer's requests to leave the cluster. It repeats the request because no reply is sent."""

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 from raftchaos import limits
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.consensus import status
 from raftchaos.consensus.conf_change import MembershipChanges
 from raftchaos.consensus.config import ReplicaConfig
@@ -33,7 +32,8 @@ from raftchaos.core.ports.api_backend import no_quorum_hint, no_quorum_message
 from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaMetrics, ReplicaStatus, StateMachine
 from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import HostEnvironmentError, NoQuorum
-from raftchaos.files import corruption_error
+from raftchaos.system.clock import Clock, SystemClock
+from raftchaos.system.files import corruption_error
 
 __all__ = ["Replica", "ReplicaConfig"]
 

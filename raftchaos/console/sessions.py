@@ -18,7 +18,7 @@ from typing import Final
 
 import psutil
 
-from raftchaos import portability
+from raftchaos.system import portability
 
 LINK_LIFETIME_SECONDS: Final = 300.0
 _TCP_TABLES: Final = {Path("/proc/net/tcp"): "", Path("/proc/net/tcp6"): "0000000000000000FFFF0000"}

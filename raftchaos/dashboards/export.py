@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from raftchaos import files
 from raftchaos.errors import UsageError
+from raftchaos.system import files
 
 BUNDLE_DIRECTORY: Final = Path(__file__).parent
 FOLDERS: Final = ("dashboards", "provisioning", "prometheus")

@@ -13,7 +13,7 @@ from typing import Final
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector
 
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 
 _TIMEOUT_SECONDS: Final = 5.0
 

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from aiohttp import ClientError, ClientTimeout, web
 
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 
 WORDS: Final = ("Break ", "it ", "on ", "purpose, ", "before ", "it ", "breaks ", "by ", "itself.")
 _WORD_INTERVAL_SECONDS: Final = 0.01

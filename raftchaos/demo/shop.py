@@ -29,10 +29,10 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, TCPConnector, web
 
-from raftchaos.address import HTTP_PREFIX, HTTPS_PREFIX
-from raftchaos.files import write_atomically
-from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import create_server_certificate
+from raftchaos.network.address import HTTP_PREFIX, HTTPS_PREFIX
+from raftchaos.network.http_client import http_session
+from raftchaos.system.files import write_atomically
 
 ITEM_COUNT = 500
 PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.

@@ -26,10 +26,10 @@ from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.port_state import PodPort
 from raftchaos.faults.runtime import capabilities
-from raftchaos.files import directory_id
 from raftchaos.model.faults.base import FaultType, Parameters
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.state.resolved import Pod
+from raftchaos.system.files import directory_id
 
 P = TypeVar("P", bound=Parameters)
 

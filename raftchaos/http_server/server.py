@@ -14,9 +14,10 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 from aiohttp.typedefs import Middleware
 
-from raftchaos import limits, portability
+from raftchaos import limits
 from raftchaos.http_server.fair_queue import eviction_order
 from raftchaos.identity.tls_listener import TlsListener
+from raftchaos.system import portability
 
 _KEEPALIVE_TIMEOUT_SECONDS: Final = 75.0
 # After rejecting a request, the server reads and discards the rest of its body for this long, so that the client can

@@ -20,9 +20,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from raftchaos.address import is_wildcard_domain
 from raftchaos.errors import DataCorrupt, Refused, UsageError
 from raftchaos.identity.subjects import ORGANIZATION, PEER, SCHEME, Subject
+from raftchaos.network.address import is_wildcard_domain
 
 UNLIMITED_VALIDITY: Final = (
     datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC),

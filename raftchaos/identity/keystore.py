@@ -13,7 +13,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
@@ -24,6 +23,7 @@ from raftchaos.identity.certificates import (
     new_key,
 )
 from raftchaos.identity.private_files import check_private_directory, check_private_file
+from raftchaos.system.files import write_atomically
 
 KEYSTORE_DIRECTORY: Final = "identity"
 PEER_FILE: Final = "peer.pem"

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import (
     CertificateAuthority,
     certificate_to_pem,
@@ -20,6 +19,7 @@ from raftchaos.identity.certificates import (
 )
 from raftchaos.identity.private_files import check_private_directory, check_private_file
 from raftchaos.identity.tls_termination import defective_certificate_path
+from raftchaos.system.files import write_atomically
 
 _NO_DEFECT: Final = ""
 _TRUSTED_DEFECTS: Final = ("expired", "wrongName")

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import DataCorrupt, HostEnvironmentError
-from raftchaos.files import write_synced
 from raftchaos.identity.certificates import certificate_to_pem, key_to_pem, load_certificates, load_key
 from raftchaos.identity.mitm_ca import CERTIFICATE_DEFECTS, ensure_host_certificates
 from raftchaos.identity.tls_termination import defective_certificate_path
+from raftchaos.system.files import write_synced
 
 TRUSTED_DIRECTORY: Final = "trusted"
 """The volume's subdirectory with the certificates to trust. The pod's application mounts this subdirectory."""

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.files import read_regular_file
 from raftchaos.identity.private_files import check_private_file
+from raftchaos.system.files import read_regular_file
 
 log = logging.getLogger(__name__)
 # The proxy uses the same protocol with the real service as with the client, and the service might not support HTTP/2.

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import UsageError
-from raftchaos.files import read_regular_file
 from raftchaos.identity.tls_termination import load_chain
+from raftchaos.system.files import read_regular_file
 
 _MAX_CA_FILE_BYTES: Final = 1024 * 1024
 

@@ -24,11 +24,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from raftchaos.address import DEFAULT_API, format_address, is_loopback, parse_address
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.usage_lock import UsageLock
-from raftchaos.portability import IS_LINUX, private_socket_credentials, short_socket_path
+from raftchaos.network.address import DEFAULT_API, format_address, is_loopback, parse_address
 from raftchaos.records.record import Record, pack, unpack
+from raftchaos.system.portability import IS_LINUX, private_socket_credentials, short_socket_path
 
 RUNTIME_DIR_VARIABLE: Final = "RAFTCHAOS_RUNTIME_DIR"
 """The environment variable that replaces the usual socket directories. Peers and clients need the same value."""

@@ -19,11 +19,11 @@ import aiohttp
 
 from raftchaos import limits
 from raftchaos.core.stats.job_ledger import MAX_JOB_ID_LENGTH, job_id_pattern
-from raftchaos.http_client import describe_request_error, http_session
 from raftchaos.jobs.commands import Command, RunningCommand
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.model.state.probe_failures import CompletionsUnreadable
-from raftchaos.threads import DedicatedThread
+from raftchaos.network.http_client import describe_request_error, http_session
+from raftchaos.system.threads import DedicatedThread
 
 READ_TIMEOUT_SECONDS: Final = 30.0
 _MAX_LISTING_BYTES: Final = 64 * 1024 * 1024

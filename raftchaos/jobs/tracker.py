@@ -14,7 +14,7 @@ from raftchaos.jobs.completions import CompletionReader
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.producer import Producer
 from raftchaos.model.state.probe_failures import JobLedgerFailure, JobRefused, ResponseTimeout, TooManyJobs
-from raftchaos.threads import shielded
+from raftchaos.system.threads import shielded
 
 POLL_INTERVAL_SECONDS: Final = 0.25
 """The shortest pause between two reads of the completions."""

@@ -19,5 +19,6 @@ at `loader`.
 - `catalog_text` describes faults for users, and `cron` computes when a schedule is due.
 - `load_parameters`, `kubelet_probes`, `notifiers`, `proxy_statistics` and `sse` are small definitions that several
   other packages share.
+- `safe_regex` and `json_paths` match the patterns and queries that users write, in bounded time.
 - `unsupported_formats` recognizes the documents of tools that raftchaos cannot import.
 """

@@ -47,7 +47,7 @@ _ORIGIN: Final = re.compile(r"[^/]*//[^/?#]*")
 
 
 def _validate_json_path(text: str) -> Violation | None:
-    from raftchaos.json_paths import validate_json_path  # Deferred, because few documents contain a JSONPath.
+    from raftchaos.model.json_paths import validate_json_path  # Deferred, because few documents contain a JSONPath.
 
     problem = validate_json_path(text)
     return InvalidValue(f"a JSONPath, such as $.status or $.items[0].name ({problem})") if problem else None

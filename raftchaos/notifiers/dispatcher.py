@@ -16,7 +16,6 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.clock import Backoff, Clock
 from raftchaos.core.fsm.commands import NoticesDelivered, encode
 from raftchaos.core.fsm.dedup import RequestIdGenerator
 from raftchaos.core.fsm.notices import Notice
@@ -24,6 +23,7 @@ from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.ports.components import ReplicatedLog
 from raftchaos.core.stats.counters import Meter
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
+from raftchaos.system.clock import Backoff, Clock
 
 _MAX_RETRY_DELAY_SECONDS: Final = 60.0
 

@@ -16,10 +16,8 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.clock import Clock
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import absolute_path, read_regular_file
 from raftchaos.identity.private_files import check_private_file
 from raftchaos.model.notifiers import SLACK, URL_RULE, NotifierSettings, is_secure_url
 from raftchaos.model.reasons.probe_failure_text import describe_failure
@@ -34,6 +32,8 @@ from raftchaos.notifiers.payloads import (
     slack_body,
     webhook_body,
 )
+from raftchaos.system.clock import Clock
+from raftchaos.system.files import absolute_path, read_regular_file
 
 _MIN_SECRET_BYTES: Final = 16
 _MAX_SECRET_BYTES: Final = 4 * 1024

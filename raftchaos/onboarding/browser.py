@@ -13,7 +13,7 @@ from yarl import URL
 
 from raftchaos import limits
 from raftchaos.errors import Unreachable
-from raftchaos.http_client import describe_request_error, http_session
+from raftchaos.network.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
 from raftchaos.onboarding.recorded import RecordedRequest, origin_of, resolve_link
 from raftchaos.probes.http.cookies import decode_cookie_value

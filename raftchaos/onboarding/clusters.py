@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos.address import parse_service
+from raftchaos.network.address import parse_service
 from raftchaos.onboarding.dependencies import service_at
 
 _TIMEOUT_SECONDS: Final = 3.0

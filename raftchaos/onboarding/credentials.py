@@ -15,10 +15,10 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, unquote_plus, urlsplit
 
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.files import write_atomically
 from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY
 from raftchaos.onboarding.recorded import PASSWORD_NAME, Json, RecordedRequest, path_of
 from raftchaos.probes.secret_files import secret_folder_name
+from raftchaos.system.files import write_atomically
 
 _CREDENTIAL_NAME: Final = re.compile(
     r"auth(?!or(?!iz))|cookie|token|secret|session|signature|credential|jwt|[cx]srf|(api|access|master|private).?key"

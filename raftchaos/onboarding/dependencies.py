@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 
 import psutil
 
-from raftchaos import portability
-from raftchaos.address import format_address, is_loopback, is_wildcard
-from raftchaos.well_known_services import SERVICES_BY_PORT, service_for_server
+from raftchaos.network.address import format_address, is_loopback, is_wildcard
+from raftchaos.network.well_known_services import SERVICES_BY_PORT, service_for_server
+from raftchaos.system import portability
 
 MAX_SUGGESTIONS: Final = 9
 """The maximum number of dependencies to suggest. Users do not read a longer list."""

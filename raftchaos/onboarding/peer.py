@@ -10,14 +10,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from raftchaos.address import DEFAULT_API, parse_address
 from raftchaos.config import DEFAULT_RAFT_LISTEN, default_data_dir, default_name, read_config, sanitize_name
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import absolute_path
+from raftchaos.network.address import DEFAULT_API, parse_address
 from raftchaos.onboarding.dependencies import list_tcp_sockets
 from raftchaos.onboarding.experiments import PlannedProxy, plan_proxies
 from raftchaos.onboarding.preflight import check_disk
 from raftchaos.onboarding.service import Service, container_address, local_address_for, process_command_lines
+from raftchaos.system.files import absolute_path
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,8 +15,6 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final, Literal, NamedTuple
 
-from raftchaos import portability
-from raftchaos.address import parse_address
 from raftchaos.agent.data_directory import disk_space_problems
 from raftchaos.config import PeerSettings
 from raftchaos.errors import HostEnvironmentError
@@ -24,8 +22,10 @@ from raftchaos.faults.runtime import capabilities
 from raftchaos.identity.private_files import check_directory_writers
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import ALL_PROXY_FAULTS
+from raftchaos.network.address import parse_address
 from raftchaos.onboarding.dependencies import find_socket_owners, list_tcp_sockets
 from raftchaos.subprocesses import sandbox
+from raftchaos.system import portability
 
 CheckState = Literal["ok", "limited", "failed"]
 

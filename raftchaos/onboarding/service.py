@@ -15,11 +15,11 @@ from urllib.parse import urlsplit
 
 import psutil
 
-from raftchaos.address import format_address, is_loopback, parse_address, parse_service
 from raftchaos.errors import UsageError
 from raftchaos.model.probes.base import is_url
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import ResponseTimeout
+from raftchaos.network.address import format_address, is_loopback, parse_address, parse_service
 
 if TYPE_CHECKING:
     from raftchaos.model.state.resolved import ResolvedProbe

@@ -26,8 +26,8 @@ from msgspec.structs import replace
 from raftchaos import limits
 from raftchaos.errors import Refused
 from raftchaos.hints import RunCommand
-from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, Json, build_access_review, describe_denial, is_allowed
 from raftchaos.model.state.impersonation import MAX_GROUPS, Impersonation
+from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, Json, build_access_review, describe_denial, is_allowed
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.validation import analyze_experiment
 from raftchaos.records.record import Count, Record, from_plain, to_plain

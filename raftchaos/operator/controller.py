@@ -19,7 +19,6 @@ from msgspec import to_builtins
 
 from raftchaos import limits
 from raftchaos.client import Client
-from raftchaos.clock import Clock
 from raftchaos.errors import (
     ApiServerFailed,
     Busy,
@@ -53,6 +52,7 @@ from raftchaos.operator.reconcile import (
 )
 from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS, ScheduleReconciler
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+from raftchaos.system.clock import Clock
 
 _POLL_INTERVAL_SECONDS: Final = 1.0  # The loop polls only while some resource needs an action.
 _RETRY_DELAY_SECONDS: Final = 3.0

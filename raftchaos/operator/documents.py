@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from raftchaos.errors import ApiServerFailed, RaftchaosError
-from raftchaos.kubernetes import Json
 from raftchaos.model.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.spec.documents import API_VERSION
 from raftchaos.model.spec.steps import iter_spec_entries
+from raftchaos.network.kubernetes import Json
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import check_policy

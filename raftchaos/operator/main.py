@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.client import Client
-from raftchaos.clock import SystemClock
-from raftchaos.kubernetes import SERVICE_ACCOUNT, in_cluster_url
+from raftchaos.network.kubernetes import SERVICE_ACCOUNT, in_cluster_url
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
@@ -26,6 +25,7 @@ from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.server import serve_https
 from raftchaos.operator.validation import check_policy
 from raftchaos.operator.webhook_config import WebhookRegistrar
+from raftchaos.system.clock import SystemClock
 
 _NAMESPACE_FILE: Final = "namespace"
 """The file in a service account's directory that holds the pod's namespace."""

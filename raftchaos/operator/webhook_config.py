@@ -22,8 +22,6 @@ from pathlib import Path
 from typing import Any, Final
 from urllib.parse import urlsplit
 
-from raftchaos import syscalls
-from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, DataCorrupt, HostEnvironmentError
 from raftchaos.identity.certificates import (
     certificate_to_pem,
@@ -33,6 +31,8 @@ from raftchaos.identity.certificates import (
 )
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
+from raftchaos.system import syscalls
+from raftchaos.system.clock import Clock
 
 WEBHOOK_CONFIG_PATH: Final = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/raftchaos"
 _CERTIFICATE_LIFETIME_SECONDS: Final = 30 * 24 * 3600.0

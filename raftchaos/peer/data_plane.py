@@ -20,7 +20,6 @@ from raftchaos.agent.agent import Agent
 from raftchaos.agent.data_directory import StoredIdentity
 from raftchaos.agent.proxy_manager import ProxyManager
 from raftchaos.api.toxiproxy.server import ToxiproxyServer
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.stats.counters import Meter
@@ -28,9 +27,10 @@ from raftchaos.faults.base import Host
 from raftchaos.faults.proxy.unmanaged import UnmanagedFaults
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor, reaper_command, reaper_lock_path
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.kubernetes import NODE_LABEL
+from raftchaos.network.kubernetes import NODE_LABEL
 from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import Clock
 
 
 class DataPlane:

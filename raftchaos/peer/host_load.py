@@ -16,8 +16,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from raftchaos.clock import Clock
 from raftchaos.core.evaluation.samples import HostLoad
+from raftchaos.system.clock import Clock
 
 log = logging.getLogger(__name__)
 

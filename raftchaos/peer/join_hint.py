@@ -6,10 +6,10 @@ import asyncio
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.config import PeerSettings, join_command
 from raftchaos.core.ports.api_backend import PeerServices
 from raftchaos.errors import NoQuorum, OutcomeUnknown, Refused
+from raftchaos.network.address import DEFAULT_API, is_loopback, parse_address
 from raftchaos.peer.membership import advertised_address
 
 _RETRY_INTERVAL_SECONDS: Final = 0.2

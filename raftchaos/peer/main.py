@@ -17,7 +17,6 @@ from typing import Any, Final, TypeVar
 
 from raftchaos import limits
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.clock import SystemClock
 from raftchaos.config import PeerSettings
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
@@ -30,6 +29,7 @@ from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.shutdown import await_unwrapped
 from raftchaos.peer.wiring import Peer
 from raftchaos.subprocesses.spawn import new_event_loop
+from raftchaos.system.clock import SystemClock
 
 # Enough for the maximum number of connections on all three HTTP ports, plus the connections to all other peers.
 _MIN_FILE_DESCRIPTORS: Final = 4_096

@@ -18,12 +18,10 @@ from typing import Any, Final
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.address import format_address, parse_address
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.client import Client
 from raftchaos.client.endpoints import Credentials
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.fsm import version_gate
@@ -33,8 +31,10 @@ from raftchaos.errors import Busy, NoQuorum, OutcomeUnknown, Refused, Unreachabl
 from raftchaos.identity.unix_socket import find_socket
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
 from raftchaos.model.state.nodes import Node
+from raftchaos.network.address import format_address, parse_address
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.security.join import join_with_token
+from raftchaos.system.clock import Clock
 
 _JOIN_RETRY_SECONDS: Final = 3.0  # A peer that has not been admitted by then asks again.
 _LOCAL_PEER_STARTUP_SECONDS: Final = 10.0  # How long to wait for the socket of a peer on the same machine.

@@ -12,8 +12,8 @@ from typing import Final
 
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.kubernetes import remote_journal
-from raftchaos.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.network.kubernetes import NODE_LABEL, Kubernetes, in_cluster_url
 
 _POLL_INTERVAL_SECONDS: Final = 10.0
 

@@ -20,7 +20,11 @@ from raftchaos.core.planning.targeting import selection_size, sort_by_hash
 from raftchaos.errors import ApiServerFailed, Refused, UsageError
 from raftchaos.faults.kubernetes.authorization import authorize_requests
 from raftchaos.hints import InspectWith
-from raftchaos.kubernetes import (
+from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
+from raftchaos.model.state.nodes import Node
+from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration
+from raftchaos.network.kubernetes import (
     CONSENT_ANNOTATION,
     HTTP_NOT_FOUND,
     NODE_LABEL,
@@ -34,10 +38,6 @@ from raftchaos.kubernetes import (
     list_pods,
     long_running_containers,
 )
-from raftchaos.model.faults.catalog import FAULTS
-from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
-from raftchaos.model.state.nodes import Node
-from raftchaos.model.state.resolved import Pod, PodRule, ResolvedOrchestration
 from raftchaos.records.record import pack
 
 _LOOKUP_TIMEOUT_SECONDS: Final = 10.0

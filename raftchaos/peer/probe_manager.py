@@ -25,7 +25,6 @@ from raftchaos.agent.context import PeerContext
 from raftchaos.agent.hooks import HookRunner
 from raftchaos.agent.sample_reporter import BaselinesByKey, SampleReporter
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.probe_failures import ProbeFailure, ProbeProcessUnresponsive
@@ -39,6 +38,7 @@ from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import LoadResult, ProbeResult
 from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import Clock
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.live_events import LiveEvents
 

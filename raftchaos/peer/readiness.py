@@ -17,7 +17,7 @@ from collections import deque
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits, portability
+from raftchaos import limits
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.data_directory import disk_space_problems
@@ -27,6 +27,7 @@ from raftchaos.consensus.replica import Replica
 from raftchaos.core.ports.api_backend import PeerHealth
 from raftchaos.faults.reaper.supervisor import ReaperSupervisor
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system import portability
 
 _LAG_PROBE_INTERVAL_SECONDS: Final = 0.25
 _LAG_SMOOTHING: Final = 0.4  # The weight of the newest measurement in the moving average.

@@ -12,16 +12,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.clock import Clock
 from raftchaos.consensus.storage import bootstrap
 from raftchaos.consensus.storage import force_new_cluster as raft_files
 from raftchaos.consensus.storage.force_new_cluster import LogSummary
 from raftchaos.core.apply.restore import RestoredState, prepare_restored_state
 from raftchaos.core.fsm import backup
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, NotFound, UsageError
-from raftchaos.files import write_atomically
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.keystore import Keystore
+from raftchaos.system.clock import Clock
+from raftchaos.system.files import write_atomically
 
 
 @contextlib.contextmanager

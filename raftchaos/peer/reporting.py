@@ -6,10 +6,10 @@ import asyncio
 
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.leader import Leader
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.notifiers.dispatcher import NoticeDispatcher
 from raftchaos.notifiers.notifier import Notifier, RunProbe
+from raftchaos.system.clock import Clock
 from raftchaos.telemetry.audit_file import AuditFile
 from raftchaos.telemetry.counts import PeerCounters
 

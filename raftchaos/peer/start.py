@@ -13,16 +13,16 @@ import logging
 import os
 from typing import Final
 
-from raftchaos import logs
 from raftchaos.agent.data_directory import DataDirectory
 from raftchaos.config import TOXIPROXY_TOKEN_VARIABLE, PeerSettings
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UnsupportedFormat
 from raftchaos.faults.reaper.supervisor import restore_journal, start_reaper, start_reaper_for_dead_main
-from raftchaos.files import is_locked
 from raftchaos.hints import RunCommand
 from raftchaos.identity.unix_socket import find_peer_pid
 from raftchaos.identity.usage_lock import UsageLock
 from raftchaos.subprocesses import spawn
+from raftchaos.system import logs
+from raftchaos.system.files import is_locked
 
 JOIN_TOKEN_VARIABLE: Final = "RAFTCHAOS_JOIN_TOKEN"
 LOGGER = logging.getLogger(__name__)

@@ -23,13 +23,14 @@ from zoneinfo import ZoneInfo, available_timezones
 
 import msgspec
 
-from raftchaos import limits, model, portability, scenarios
+from raftchaos import limits, model, scenarios
 from raftchaos.errors import RaftchaosError, TooLarge
 from raftchaos.faults.plugins import packages
 from raftchaos.http_server.validator_pool import LENGTH_PREFIX_BYTES, STATUS_INTERNAL_ERROR, STATUS_INVALID, STATUS_OK
-from raftchaos.json_paths import validate_json_path
-from raftchaos.safe_regex import validate_regex
+from raftchaos.model.json_paths import validate_json_path
+from raftchaos.model.safe_regex import validate_regex
 from raftchaos.subprocesses import sandbox
+from raftchaos.system import portability
 
 _PRELOADED_MODULES: Final = (
     "raftchaos.core.planning.dry_run",

@@ -25,7 +25,6 @@ import psutil
 
 from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.address import parse_address
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.capability_check import CapabilityChecker
 from raftchaos.agent.context import PeerContext
@@ -41,14 +40,14 @@ from raftchaos.agent.scheduler import Scheduler
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.events import EventFeed
 from raftchaos.api.server import ApiServer
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.core.fsm.commands import RegisterNode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.errors import Halted, HostEnvironmentError
 from raftchaos.identity.unix_socket import describe_peer, server_socket_path
-from raftchaos.kubernetes import NODE_LABEL
+from raftchaos.network.address import parse_address
+from raftchaos.network.kubernetes import NODE_LABEL
 from raftchaos.peer.api_backend import PeerBackend
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
 from raftchaos.peer.drift_check import DriftChecker
@@ -62,6 +61,7 @@ from raftchaos.peer.reporting import Reporting
 from raftchaos.peer.security.cert_rotation import CertificateManager
 from raftchaos.peer.security.identity import PeerIdentity
 from raftchaos.peer.shutdown import ShutdownMonitor
+from raftchaos.system.clock import Clock
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.exposition import MetricsExporter
 

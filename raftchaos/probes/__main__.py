@@ -27,8 +27,7 @@ from typing import Final
 
 from yarl import URL
 
-from raftchaos import logs, portability
-from raftchaos.json_paths import find_all
+from raftchaos.model.json_paths import find_all
 from raftchaos.probes.access import AssignedOperations, SandboxedAccess, UnsandboxedAccess
 from raftchaos.probes.base import ProbeAccess, ProbePolicy
 from raftchaos.probes.broker import Broker, BrokeredEventLoop
@@ -37,6 +36,7 @@ from raftchaos.probes.ipc import LoadAssignment, MainProcessChannel, ProbeAssign
 from raftchaos.probes.load_runner import send_loads
 from raftchaos.probes.runner import run_probes
 from raftchaos.subprocesses import sandbox
+from raftchaos.system import logs, portability
 
 _STDERR_FD: Final = 2
 

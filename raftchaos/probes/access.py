@@ -21,7 +21,7 @@ from raftchaos.probes.broker import Broker, BrokeredWorker
 from raftchaos.probes.ipc import AnyAssignment, ProbeAssignment
 from raftchaos.probes.privileged_ops import PrivilegedOperation
 from raftchaos.probes.unprivileged_ops import ConnectingSocket, start_connect
-from raftchaos.threads import DedicatedThread
+from raftchaos.system.threads import DedicatedThread
 
 
 class DirectAccess:

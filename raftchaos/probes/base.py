@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 
 from raftchaos import limits
 from raftchaos.model.probes.base import TextExpected
+from raftchaos.model.safe_regex import TextTooLongError, search
 from raftchaos.model.state.probe_failures import (
     EvaluationTimeout,
     PatternNotMatched,
@@ -26,8 +27,7 @@ from raftchaos.model.state.probe_failures import (
     TextNotFound,
     excerpt,
 )
-from raftchaos.safe_regex import TextTooLongError, search
-from raftchaos.threads import DedicatedThread
+from raftchaos.system.threads import DedicatedThread
 
 T = TypeVar("T")
 

@@ -25,7 +25,7 @@ from raftchaos.model.state.probe_failures import HelperFailed, ProbeFailure
 from raftchaos.probes.base import ProbeUnavailableError
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, ConnectingSocket, start_connect
 from raftchaos.records.record import pack, unpack
-from raftchaos.threads import DedicatedThread, shielded
+from raftchaos.system.threads import DedicatedThread, shielded
 
 _RECV_BYTES: Final = 65_536
 _MAX_CONCURRENT_REQUESTS: Final = 1_000  # Each request may need a thread.

@@ -17,14 +17,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
-from raftchaos import limits, logs
+from raftchaos import limits
 from raftchaos.probes.access import AssignedOperations
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.broker import serve_requests
 from raftchaos.probes.ipc import AnyAssignment
 from raftchaos.probes.unprivileged_ops import read_ca_certificates, read_public_file, resolve_host, start_connect
 from raftchaos.records.frames import frame_receiver
-from raftchaos.threads import DedicatedThread
+from raftchaos.system import logs
+from raftchaos.system.threads import DedicatedThread
 
 _READ_BYTES: Final = 65_536
 # Before exiting, the helper waits this long for the probe process's last log lines.

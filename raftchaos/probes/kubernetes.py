@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from raftchaos.kubernetes import Json, count_restarts, is_pod_ready
 from raftchaos.model.probes.kubernetes import KubernetesExpected, KubernetesParameters
 from raftchaos.model.state.probe_failures import CountOutOfRange, HelperFailed, PendingOperation, ProbeFailure
+from raftchaos.network.kubernetes import Json, count_restarts, is_pod_ready
 from raftchaos.probes.base import ProbeAccess, Prober, ProbeUnavailableError
 
 

@@ -17,7 +17,6 @@ from typing import Final, NamedTuple, Protocol
 from aiohappyeyeballs import AddrInfoType
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.core.evaluation.load_schedule import request_due_seconds
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import (
@@ -28,6 +27,7 @@ from raftchaos.model.state.probe_failures import (
     SenderWithoutLease,
     TooManyOpenRequests,
 )
+from raftchaos.network.address import parse_address
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker, check_latency
 from raftchaos.probes.http.sequence import ExpectationCheck
@@ -39,7 +39,7 @@ from raftchaos.probes.service_client import (
     fetch_secrets,
     request_failure,
 )
-from raftchaos.threads import shielded
+from raftchaos.system.threads import shielded
 
 _MAX_SEND_DELAY_SECONDS: Final = 0.1
 """The longest delay with which a request is still sent.

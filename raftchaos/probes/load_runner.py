@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.stats.call_log import RequestPeriod, merge_periods
 from raftchaos.core.stats.failure_counts import FailureCounts, merge_failure_counts
 from raftchaos.core.stats.histogram import LogHistogram
@@ -29,6 +28,7 @@ from raftchaos.probes.ipc import LoadAssignment, LoadReport, LoadResult, MainPro
 from raftchaos.probes.load_generator import LoadGenerator, RequestResult
 from raftchaos.probes.write_audit.jobs import JobRecorder
 from raftchaos.probes.write_audit.recorder import WriteAuditRecorder
+from raftchaos.system.clock import SystemClock
 
 log = logging.getLogger(__name__)
 

@@ -21,23 +21,23 @@ import psutil
 from msgspec import convert
 
 from raftchaos.errors import RaftchaosError
-from raftchaos.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes import probe_type
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.probes.command import CommandParameters
 from raftchaos.model.probes.kubernetes import KubernetesParameters
 from raftchaos.model.probes.process import ProcessParameters
+from raftchaos.model.safe_regex import matches_shell_pattern
 from raftchaos.model.schema.base import SpecModel
 from raftchaos.model.state.probe_failures import HelperFailed
 from raftchaos.model.state.resolved import ResolvedProbe
+from raftchaos.network.kubernetes import Json, Kubernetes, in_cluster_url, list_pods
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
 from raftchaos.probes.secret_files import read_secrets
 from raftchaos.probes.write_audit.job_operations import JobOperations
-from raftchaos.safe_regex import matches_shell_pattern
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import plugin_executable, run_as_owner_options
-from raftchaos.threads import DedicatedThread
+from raftchaos.system.threads import DedicatedThread
 
 _MAX_OUTPUT_BYTES: Final = 64 * 1024
 

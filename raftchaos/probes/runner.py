@@ -16,7 +16,6 @@ from typing import Any, Final
 from msgspec import convert
 from msgspec.structs import replace
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.evaluation.check_schedule import MAX_JITTER_SHARE, CheckSchedule
 from raftchaos.core.stats.call_log import RequestPeriod
 from raftchaos.model.probes import probe_type
@@ -38,6 +37,7 @@ from raftchaos.probes.kubernetes import KubernetesProber
 from raftchaos.probes.local import CommandProber, FileProber, ProcessProber
 from raftchaos.probes.prometheus import AlertProber, PrometheusProber
 from raftchaos.probes.tcp import TcpProber
+from raftchaos.system.clock import SystemClock
 
 log = logging.getLogger(__name__)
 

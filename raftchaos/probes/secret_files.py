@@ -18,12 +18,12 @@ from pathlib import Path
 from yarl import URL
 
 from raftchaos import limits
-from raftchaos.files import read_regular_file
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import WebParameters
 from raftchaos.model.schema.error_text import format_expectation
 from raftchaos.model.state.probe_failures import HelperFailed, SecretUnavailable
 from raftchaos.probes.base import ProbeUnavailableError
+from raftchaos.system.files import read_regular_file
 
 
 def secret_folder_name(url: str) -> str:

@@ -23,7 +23,6 @@ from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
 from multidict import CIMultiDict
 
-from raftchaos.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.model.http_requests import RequestPlan
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.base import WebParameters
@@ -45,11 +44,12 @@ from raftchaos.model.state.probe_failures import (
     TlsHandshakeFailed,
     TunnelRejected,
 )
+from raftchaos.network.http_client import NoResponseError, describe_connect_error, http_session
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.redaction import redact_response
 from raftchaos.probes.response import HttpResponse, read_response
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, resolve_host
-from raftchaos.threads import DedicatedThread
+from raftchaos.system.threads import DedicatedThread
 
 _LOCAL_RESOURCE_ERRNOS: Final = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS, errno.EADDRNOTAVAIL}

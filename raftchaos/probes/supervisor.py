@@ -16,7 +16,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.core.stats.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.model.state.response_shapes import ResponseBaseline
@@ -26,6 +25,7 @@ from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.record import Record
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.child import ChildProcess
+from raftchaos.system.clock import Clock
 
 # When it is stopped, a child process has this long to exit before it is killed.
 _EXIT_GRACE_SECONDS: Final = 1.0

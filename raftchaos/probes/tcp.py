@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
-from raftchaos.address import parse_address
 from raftchaos.model.probes.tcp import TcpExpected, TcpParameters
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure
+from raftchaos.network.address import parse_address
 from raftchaos.probes.base import ProbeAccess, Prober
 from raftchaos.probes.http.response_checks import check_latency
 from raftchaos.probes.service_client import ServiceClient, ServiceUnreachableError

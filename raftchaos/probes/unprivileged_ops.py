@@ -19,11 +19,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import portability
-from raftchaos.address import is_link_local
-from raftchaos.files import read_regular_file
-from raftchaos.own_addresses import on_all_addresses, reaches_listener, true_destination
+from raftchaos.network.address import is_link_local
+from raftchaos.network.own_addresses import on_all_addresses, reaches_listener, true_destination
 from raftchaos.probes.base import ProbePolicy
+from raftchaos.system import portability
+from raftchaos.system.files import read_regular_file
 
 _PROC_SUPER_MAGIC: Final = 0x9FA0  # From linux/magic.h.
 

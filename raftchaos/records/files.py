@@ -8,10 +8,10 @@ from typing import Any, TypeVar
 import msgspec
 
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import corruption_error, read_regular_file, write_atomically
 from raftchaos.records import checksummed
 from raftchaos.records.formats import DATA_DIRECTORY_FILES, MAX_HEADER_BYTES, Format
 from raftchaos.records.record import unpack
+from raftchaos.system.files import corruption_error, read_regular_file, write_atomically
 
 T = TypeVar("T")
 

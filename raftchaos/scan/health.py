@@ -7,7 +7,6 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from raftchaos.clock import Backoff
 from raftchaos.core.scan.faults import HTTP_PROTOCOLS
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.learning import RequestProfile
@@ -18,6 +17,7 @@ from raftchaos.model.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.ports import ScanRequest, ServiceProcess
 from raftchaos.scan.sends import Sends
 from raftchaos.scan.tracer import Tracer, now
+from raftchaos.system.clock import Backoff
 
 _MAX_RESTARTS: Final = 30
 """A service that one fault ends needs a restart for each trial that reaches the same code."""

@@ -18,9 +18,9 @@ import aiohttp
 from yarl import URL
 
 from raftchaos.errors import UsageError
-from raftchaos.http_client import describe_request_error, http_session
 from raftchaos.model.http_requests import SequenceRequest
 from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.network.http_client import describe_request_error, http_session
 from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.sources import DeclaredRequest
 

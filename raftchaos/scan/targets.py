@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 from yarl import URL
 
-from raftchaos.address import is_loopback, matches_host, parse_service
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import NotFound, UsageError
 from raftchaos.model.api.faults import ProxyView
@@ -16,6 +15,7 @@ from raftchaos.model.probes.base import is_loopback_host
 from raftchaos.model.scan.results import UntouchedDestination
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.schema.errors import spelling_hint
+from raftchaos.network.address import is_loopback, matches_host, parse_service
 from raftchaos.scan.command import ScannedCommand
 from raftchaos.scan.tracer import now
 

@@ -9,10 +9,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.scan.calls import Call, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.system.clock import SystemClock
 
 now: Final = SystemClock.boot
 """Returns the time on the clock with which the proxies stamp calls."""

@@ -15,9 +15,9 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from raftchaos.clock import Backoff
 from raftchaos.records.wire import FrameError
 from raftchaos.subprocesses import spawn
+from raftchaos.system.clock import Backoff
 
 _MIN_RESTART_DELAY_SECONDS: Final = 0.5  # The delay before restarting a process that had been working.
 # The delay grows up to this limit if each new process fails before it has sent anything.

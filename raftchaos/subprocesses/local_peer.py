@@ -17,9 +17,9 @@ from pathlib import Path
 
 import psutil
 
-from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.network.blocking_http import HttpEndpoint, fetch
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.ports import free_port
 

@@ -29,8 +29,8 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final
 
-from raftchaos import portability
 from raftchaos.subprocesses import seccomp, spawn
+from raftchaos.system import portability
 
 SANDBOX_UID: Final = 61_000
 """The user and group ID of sandboxed processes when the peer runs as root.

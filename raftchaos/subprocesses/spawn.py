@@ -10,7 +10,7 @@ in its `PATH`. That user must not be able to choose which code the peer runs. Th
 - All processes run in `/` by default, and inherit only the file descriptors that are passed explicitly.
 
 A lint rule forbids `subprocess` and similar APIs in all other modules. The peer's watchdog process imports this module
-and must stay small, so this module uses only the standard library and `raftchaos.portability`.
+and must stay small, so this module uses only the standard library and `raftchaos.system.portability`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from raftchaos import portability
+from raftchaos.system import portability
 
 if TYPE_CHECKING:
     import asyncio.subprocess

@@ -22,8 +22,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos import portability
 from raftchaos.errors import HostEnvironmentError, UsageError
+from raftchaos.system import portability
 
 _SYSTEM_CA_BUNDLES: Final = (
     "/etc/ssl/certs/ca-certificates.crt",  # Debian, Alpine, Arch

@@ -27,8 +27,8 @@ import msgspec
 
 from raftchaos import limits
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.files import write_all, write_atomically
 from raftchaos.model.api.access import AuditGap, AuditLine
+from raftchaos.system.files import write_all, write_atomically
 
 _WRITE_INTERVAL_SECONDS: Final = 0.2
 _COMPRESSED_SUFFIX: Final = ".gz"

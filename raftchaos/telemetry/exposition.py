@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
-from raftchaos.clock import Clock
+from raftchaos.system.clock import Clock
 from raftchaos.telemetry.analytics_series import analytics_families
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from raftchaos.address import UNIX_PREFIX, parse_address
 from raftchaos.client import Client
 from raftchaos.errors import Halted, InjectionFailed, InvalidDocument, RaftchaosError, Refused
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
@@ -30,6 +29,7 @@ from raftchaos.model.schema.errors import closest_match
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.runs import TOUCHED_COUNTER
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
+from raftchaos.network.address import UNIX_PREFIX, parse_address
 from raftchaos.testing.shared_peer import NODE_NAME, Member
 
 if TYPE_CHECKING:

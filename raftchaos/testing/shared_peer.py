@@ -19,9 +19,9 @@ from typing import Final
 
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
-from raftchaos.portability import short_socket_path
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.local_peer import HELPER_GRACE_SECONDS, READY_TIMEOUT, STOP_TIMEOUT
+from raftchaos.system.portability import short_socket_path
 
 NODE_NAME: Final = "tests"
 """The name of the shared peer, which experiments use to target it."""

@@ -22,9 +22,9 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from raftchaos._version import VERSION
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.clock import SystemClock
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.system.clock import SystemClock
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.processes.http_traffic import Upstream
 

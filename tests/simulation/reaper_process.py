@@ -9,11 +9,11 @@ from concurrent.futures import Executor, Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.clock import Backoff
 from raftchaos.errors import RaftchaosError
 from raftchaos.faults.journal.reverter import Reverter
 from raftchaos.faults.journal.store import UndoJournal
 from raftchaos.faults.reaper.main import RETRY_BACKOFF_SECONDS, Reaper, ReaperJournal
+from raftchaos.system.clock import Backoff
 from tests.simulation.process_loop import poll_until
 from tests.simulation.seams import use_clock
 

@@ -8,7 +8,7 @@ import pytest
 
 from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
-from raftchaos.clock import SystemClock
+from raftchaos.system.clock import SystemClock
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import FakePeer, ServedPeers, SharedLog
 

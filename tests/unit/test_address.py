@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raftchaos.address import format_address, is_loopback, is_wildcard, parse_address
 from raftchaos.errors import UsageError
+from raftchaos.network.address import format_address, is_loopback, is_wildcard, parse_address
 
 
 @pytest.mark.parametrize(

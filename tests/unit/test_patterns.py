@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as some
 
-from raftchaos.json_paths import find_all, validate_json_path
-from raftchaos.safe_regex import Glob, TextTooLongError, matches_shell_pattern, search, validate_regex
+from raftchaos.model.json_paths import find_all, validate_json_path
+from raftchaos.model.safe_regex import Glob, TextTooLongError, matches_shell_pattern, search, validate_regex
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from raftchaos import syscalls
+from raftchaos.system import syscalls
 
 
 def test_a_process_is_signaled_and_watched_through_its_descriptor() -> None:

@@ -14,8 +14,8 @@ import os
 import signal
 from pathlib import Path
 
-from raftchaos import portability
 from raftchaos.analytics.analyst.niceness import lower_own_priority
+from raftchaos.system import portability
 
 
 def main() -> int:

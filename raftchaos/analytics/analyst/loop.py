@@ -13,14 +13,15 @@ import socket
 from pathlib import Path
 from typing import Final
 
-from raftchaos import limits, logs
+from raftchaos import limits
 from raftchaos.analytics.analyst.protocol import FROM_MAIN, FromMain, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.records.wire import FrameError
+from raftchaos.system import logs
+from raftchaos.system.clock import Clock, SystemClock
 
 log = logging.getLogger("raftchaos.analytics")
 

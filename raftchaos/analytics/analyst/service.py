@@ -33,7 +33,6 @@ from raftchaos.analytics.analyst.protocol import (
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.clock import Clock
 from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
@@ -50,6 +49,7 @@ from raftchaos.model.api.analytics import (
     SeriesAnswer,
     TrendAnswer,
 )
+from raftchaos.system.clock import Clock
 
 log = logging.getLogger("raftchaos.analytics")
 

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.clock import Clock
 from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.records import formats
 from raftchaos.records.files import read_record, write_record
+from raftchaos.system.clock import Clock
 
 _MAX_FILE_BYTES: Final = 96 * 1024 * 1024  # About ten times the usual size of a compressed recording.
 

@@ -28,11 +28,11 @@ from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
 from raftchaos.analytics.series import Series
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import DataCorrupt, UsageError
 from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain
+from raftchaos.system.clock import Clock, SystemClock
 
 _MAX_PENDING_EVENTS: Final = 8_192
 """Events that are recorded individually are buffered, and counted in batches of this size."""

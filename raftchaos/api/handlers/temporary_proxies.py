@@ -9,7 +9,6 @@ import os
 
 from aiohttp import web
 
-from raftchaos.address import UNIX_PREFIX, is_loopback
 from raftchaos.api.auth import os_user_name
 from raftchaos.api.context import Context, json_response
 from raftchaos.api.requests import parse_body
@@ -19,6 +18,7 @@ from raftchaos.errors import Forbidden
 from raftchaos.model.api.base import EmptyBody
 from raftchaos.model.api.cluster import RemovalAnswer
 from raftchaos.model.api.temporary_proxies import OwnedProxies, RedirectBody, TemporaryProxyBody
+from raftchaos.network.address import UNIX_PREFIX, is_loopback
 
 
 async def open_proxy(context: Context, request: web.Request) -> web.StreamResponse:

@@ -23,7 +23,6 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from raftchaos import limits
-from raftchaos.address import is_ip_address, parse_address
 from raftchaos.api.toxiproxy.errors import (
     Json,
     bad_body,
@@ -42,6 +41,7 @@ from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS, Toxic, parse_toxic,
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBackend
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, Refused
+from raftchaos.network.address import is_ip_address, parse_address
 
 _DISABLED_LABEL = "disabled"
 _WILDCARD_HOSTS = frozenset({"::", "0.0.0.0"})

@@ -12,7 +12,7 @@ from typing import Final
 from raftchaos.api.toxiproxy.collection import ProxyCollection, ProxyDefinition, parse_proxy, proxy_entries
 from raftchaos.api.toxiproxy.errors import BadBodyError, Json, format_value, object_fields, parse_json
 from raftchaos.errors import RaftchaosError, UsageError
-from raftchaos.files import read_bytes
+from raftchaos.system.files import read_bytes
 
 _FORMAT_HINT: Final = (
     'the file must have a list such as [{"name": "redis", "listen": "0.0.0.0:8666", "upstream": "redis:6379"}]'

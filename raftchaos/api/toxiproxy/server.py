@@ -13,7 +13,6 @@ from typing import Any, Final
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.address import is_loopback
 from raftchaos.api.auth import check_same_origin
 from raftchaos.api.server import listen_error
 from raftchaos.api.toxiproxy.collection import ProxyCollection, parse_proxies
@@ -24,6 +23,7 @@ from raftchaos.core.ports.toxiproxy import ToxiproxyBackend, UnmanagedFaultBacke
 from raftchaos.errors import HostEnvironmentError, RaftchaosError
 from raftchaos.http_server.bodies import read_body
 from raftchaos.http_server.server import HttpServer
+from raftchaos.network.address import is_loopback
 
 log = logging.getLogger(__name__)
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.clock import Backoff
 from raftchaos.consensus.pysyncobj_adapter import Message, now
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
+from raftchaos.system.clock import Backoff
 
 _FIRST_RETRY_AFTER_LEADER_LOSS: Final = 0.02
 """Seconds from the first pre-vote to the second after the leader is lost.

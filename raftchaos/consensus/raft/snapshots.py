@@ -12,13 +12,13 @@ import logging
 from pathlib import Path
 from typing import Final
 
-from raftchaos import files
 from raftchaos.consensus.entries import LogEntry
 from raftchaos.consensus.pysyncobj_adapter import Message, now
 from raftchaos.consensus.raft import corrections
 from raftchaos.consensus.raft.state import LONG_AGO, RaftState
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.errors import DataCorrupt
+from raftchaos.system import files
 
 logger = logging.getLogger(__name__)
 

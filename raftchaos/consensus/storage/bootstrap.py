@@ -16,7 +16,7 @@ from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import Batch, DurableJournal, LogHeader, encode_log
 from raftchaos.errors import Conflict, HostEnvironmentError
-from raftchaos.files import corruption_error, sync_directory, write_synced
+from raftchaos.system.files import corruption_error, sync_directory, write_synced
 
 _LOWEST_SNAPSHOT_INDEX: Final = 3
 """The lowest index of the snapshot with which a new cluster can begin.

@@ -15,10 +15,10 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos import files, portability
 from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_VOTE
 from raftchaos.records.record import Record, pack, unpack
+from raftchaos.system import files, portability
 
 SLOT_SIZE: Final = 512
 """The size of a slot in bytes. This is one sector, which a disk writes completely or not at all."""

@@ -23,7 +23,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from raftchaos import files, portability
 from raftchaos.consensus.entries import LogEntry
 from raftchaos.consensus.storage.hard_state import HardStateFile
 from raftchaos.consensus.storage.journal import MemoryJournal
@@ -32,6 +31,7 @@ from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.records import checksummed
 from raftchaos.records.formats import RAFT_LOG, RAFT_SNAPSHOT
 from raftchaos.records.record import Record, pack, unpack
+from raftchaos.system import files, portability
 
 logger = logging.getLogger(__name__)
 

@@ -12,8 +12,8 @@ from typing import Any, Final, Protocol
 
 from raftchaos import limits
 from raftchaos.consensus.transport.handshake import MAX_HELLO_BYTES, RejectionLog
-from raftchaos.portability import open_socket_of
 from raftchaos.records import wire
+from raftchaos.system.portability import open_socket_of
 
 KEEPALIVE: Final = wire.frame(b"")
 MAX_UNSENT_BYTES: Final = 4 * limits.MAX_RAFT_FRAME_BYTES

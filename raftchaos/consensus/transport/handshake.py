@@ -12,9 +12,9 @@ from typing import Annotated, Any, Final
 
 from msgspec import Meta, Struct
 
-from raftchaos.address import parse_address
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
 from raftchaos.errors import UsageError
+from raftchaos.network.address import parse_address
 from raftchaos.records import wire
 from raftchaos.records.record import pack, unpack
 

@@ -20,8 +20,6 @@ from functools import partial
 from typing import Any, Final, Protocol
 
 from raftchaos import limits
-from raftchaos.address import parse_address
-from raftchaos.clock import Backoff
 from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.transport import handshake
@@ -31,6 +29,8 @@ from raftchaos.consensus.transport.messages import validate
 from raftchaos.consensus.transport.other_cluster import OtherClusterDetector, tls_server_name
 from raftchaos.errors import HostEnvironmentError, UsageError
 from raftchaos.identity.tls_listener import TlsListener, guard_protocol_factory
+from raftchaos.network.address import parse_address
+from raftchaos.system.clock import Backoff
 
 logger = logging.getLogger(__name__)
 

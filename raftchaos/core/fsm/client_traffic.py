@@ -20,7 +20,6 @@ from typing import Final, NamedTuple, Self
 import msgspec
 
 from raftchaos import limits
-from raftchaos.address import is_loopback, is_wildcard, parse_address
 from raftchaos.core.evaluation.baseline.statuses import StatusBaseline
 from raftchaos.core.evaluation.samples import ProbeSample
 from raftchaos.core.evaluation.traffic import TrafficProbe
@@ -41,6 +40,7 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.request_names import http_target
 from raftchaos.model.state.resolved import ResolvedLoad, ResolvedOrchestration, ResolvedProbe
 from raftchaos.model.state.runs import Run
+from raftchaos.network.address import is_loopback, is_wildcard, parse_address
 from raftchaos.records.record import MAX_INT64, Count, Record
 
 TRAFFIC_SAMPLE_DELAY_MS: Final = 2_000

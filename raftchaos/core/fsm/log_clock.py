@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.clock import Clock
 from raftchaos.core.fsm.machine import ReplicatedState
+from raftchaos.system.clock import Clock
 
 MAX_DRIFT_SECONDS: Final = 1.0
 """The largest tolerated difference between the system clock and the time predicted from the boot clock.

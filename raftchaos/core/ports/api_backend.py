@@ -20,7 +20,6 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from raftchaos.address import HTTPS_PREFIX
 from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
@@ -37,6 +36,7 @@ from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.network.address import HTTPS_PREFIX
 
 LAST_EVENT_NUMBER = 2**31 - 1
 """An upper bound on `EventId.number`. An ID with this number sorts after all events with the same log index."""

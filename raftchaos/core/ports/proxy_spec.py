@@ -11,10 +11,10 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from msgspec import Meta, to_builtins
 
-from raftchaos.address import HTTPS_PREFIX, parse_address, parse_port_range, parse_service, unix_socket_name
 from raftchaos.model.faults.base import Parameters
 from raftchaos.model.faults.proxy.scan import proxy_group
 from raftchaos.model.kubelet_probes import KubeletProbe
+from raftchaos.network.address import HTTPS_PREFIX, parse_address, parse_port_range, parse_service, unix_socket_name
 from raftchaos.records.record import Record
 
 NODE_LEASE: Final = "node"

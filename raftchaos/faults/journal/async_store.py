@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Refused
 from raftchaos.faults.journal.records import Effects, JournalContents, UndoStep
 from raftchaos.faults.journal.store import UndoJournal
-from raftchaos.threads import shielded
+from raftchaos.system.clock import Clock
+from raftchaos.system.threads import shielded
 
 _LOCK_TIMEOUT_SECONDS: Final = 5.0
 """How long the main process waits for the journal's lock, which the reaper holds while it reverts."""

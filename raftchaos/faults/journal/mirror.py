@@ -16,8 +16,8 @@ from pathlib import Path
 
 from raftchaos.errors import HostEnvironmentError, UnsupportedFormat
 from raftchaos.faults.journal.records import MAGIC, UndoRecord, encode_open_entry, parse_journal
-from raftchaos.files import directory_id
 from raftchaos.identity.unix_socket import runtime_directory
+from raftchaos.system.files import directory_id
 
 log = logging.getLogger(__name__)
 

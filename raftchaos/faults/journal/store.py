@@ -29,7 +29,6 @@ from collections.abc import Iterable, Iterator, Mapping, Set
 from pathlib import Path
 from typing import Final
 
-from raftchaos import portability
 from raftchaos.errors import DataCorrupt, HostEnvironmentError
 from raftchaos.faults.journal.mirror import JournalMirror
 from raftchaos.faults.journal.records import (
@@ -43,8 +42,9 @@ from raftchaos.faults.journal.records import (
     encode_record,
     parse_journal,
 )
-from raftchaos.files import open_lock, sync_directory, write_synced
 from raftchaos.identity.private_files import check_directory_writers
+from raftchaos.system import portability
+from raftchaos.system.files import open_lock, sync_directory, write_synced
 
 MAX_DONE_RECORDS: Final = 200
 """The number of done records that a compaction keeps. Their effects might not have been reported to the cluster yet."""

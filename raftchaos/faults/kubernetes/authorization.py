@@ -25,7 +25,14 @@ from raftchaos.faults.network import host_resolver
 from raftchaos.faults.runtime.blast_radius import TargetBlastRadius, find_blast_radius
 from raftchaos.faults.runtime.targets import Authorizer
 from raftchaos.hints import RunCommand
-from raftchaos.kubernetes import (
+from raftchaos.model.faults.base import Parameters
+from raftchaos.model.probes import PROBES, probe_type
+from raftchaos.model.probes.base import find_hosts
+from raftchaos.model.schema.base import SpecModel
+from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
+from raftchaos.model.state.impersonation import Impersonation
+from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
+from raftchaos.network.kubernetes import (
     ACCESS_REVIEWS_PATH,
     CONSENT_ANNOTATION,
     Json,
@@ -36,13 +43,6 @@ from raftchaos.kubernetes import (
     in_cluster_url,
     is_allowed,
 )
-from raftchaos.model.faults.base import Parameters
-from raftchaos.model.probes import PROBES, probe_type
-from raftchaos.model.probes.base import find_hosts
-from raftchaos.model.schema.base import SpecModel
-from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE, SYSTEM_NAMESPACES
-from raftchaos.model.state.impersonation import Impersonation
-from raftchaos.model.state.resolved import ResolvedOrchestration, ResolvedStep
 
 Address = IPv4Address | IPv6Address
 

@@ -26,7 +26,6 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.address import HTTPS_PREFIX, format_address, parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import InjectionFailed, NotFound, Refused
 from raftchaos.faults.base import Host
@@ -46,7 +45,8 @@ from raftchaos.identity import pod_certificates
 from raftchaos.model.kubelet_probes import KubeletProbe
 from raftchaos.model.state.resolved import Pod
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
-from raftchaos.threads import run_blocking
+from raftchaos.network.address import HTTPS_PREFIX, format_address, parse_service
+from raftchaos.system.threads import run_blocking
 
 _MANGLE_PRIORITY: Final = -150
 """The priority of the TPROXY rule, which must run before the pod's own NAT."""

@@ -11,9 +11,9 @@ from typing import TypeVar
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange
-from raftchaos.kubernetes import Kubernetes
 from raftchaos.model.faults.base import Parameters
 from raftchaos.model.faults.host.node_cordon import FAULT, NodeCordonParameters
+from raftchaos.network.kubernetes import Kubernetes
 
 P = TypeVar("P", bound=Parameters)
 

@@ -22,11 +22,11 @@ from raftchaos.faults.base import EndedInjections, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.authorization import ConsentChecker
 from raftchaos.faults.kubernetes.node_cordon import Cordon
-from raftchaos.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, in_cluster_url
 from raftchaos.model.faults.host.node_drain import FAULT, NodeDrainParameters
 from raftchaos.model.schema.names import FORBIDDEN_NAMESPACE
 from raftchaos.model.state.coverage import UNMATCHED_COUNTER, MissCause
-from raftchaos.threads import run_blocking
+from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, in_cluster_url
+from raftchaos.system.threads import run_blocking
 
 _EVICTION_RETRY_SECONDS: Final = 5.0
 """The delay before retrying an eviction that a PodDisruptionBudget has blocked."""

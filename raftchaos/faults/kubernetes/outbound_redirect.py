@@ -26,7 +26,7 @@ from raftchaos.faults.network.ruleset import Network
 from raftchaos.faults.network.sock_diag import PROXY_SOCKET_MARK, TcpSocket
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 KUBELET_PODS_DIRECTORY = Path("/var/lib/kubelet/pods")
 """The directory in which the kubelet keeps the volumes of the node's pods."""

@@ -21,10 +21,10 @@ from raftchaos.faults.kubernetes import remote_journal
 from raftchaos.faults.runtime.target_cache import TargetCache
 from raftchaos.faults.stress import process_tree
 from raftchaos.hints import InspectWith
-from raftchaos.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
 from raftchaos.model.faults.base import FaultType, Parameters
 from raftchaos.model.state.resolved import Pod
-from raftchaos.threads import run_blocking
+from raftchaos.network.kubernetes import HTTP_NOT_FOUND, JSON_PATCH, Json, Kubernetes, in_cluster_url
+from raftchaos.system.threads import run_blocking
 
 P = TypeVar("P", bound=Parameters)
 ValuesByPointer = Mapping[str, Any]

@@ -11,8 +11,8 @@ from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod, pod_api_path
 from raftchaos.faults.kubernetes.remote_journal import INVALID_IMAGE
-from raftchaos.kubernetes import Kubernetes, long_running_containers
 from raftchaos.model.faults.host.pod_failure import FAULT, PodFailureParameters
+from raftchaos.network.kubernetes import Kubernetes, long_running_containers
 
 
 class PodFailure(PatchFault[PodFailureParameters]):

@@ -19,7 +19,9 @@ from raftchaos.faults.base import CatalogueFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
 from raftchaos.faults.runtime.target_cache import TargetCache
-from raftchaos.kubernetes import (
+from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
+from raftchaos.model.state.resolved import Pod
+from raftchaos.network.kubernetes import (
     HTTP_NOT_FOUND,
     Json,
     Kubernetes,
@@ -28,9 +30,7 @@ from raftchaos.kubernetes import (
     in_cluster_url,
     is_pod_ready,
 )
-from raftchaos.model.faults.host.pod_kill import FAULT, PodKillParameters
-from raftchaos.model.state.resolved import Pod
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 
 class _ResolvedPod(NamedTuple):

@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from raftchaos.clock import Clock
 from raftchaos.errors import ApiServerFailed, RaftchaosError
 from raftchaos.faults.runtime.injection import Injection
-from raftchaos.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
 from raftchaos.model.state.resolved import Pod
 from raftchaos.model.state.runs import NOT_READY_MS_COUNTER, RESTARTS_COUNTER
-from raftchaos.threads import DedicatedThread
+from raftchaos.network.kubernetes import HTTP_NOT_FOUND, Kubernetes, count_restarts, in_cluster_url, is_pod_ready
+from raftchaos.system.clock import Clock
+from raftchaos.system.threads import DedicatedThread
 
 _POLL_SECONDS: Final = 1.0
 

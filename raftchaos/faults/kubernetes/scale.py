@@ -11,8 +11,8 @@ from typing import Final
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes.patch_fault import PatchFault, ResourceChange, fetch_pod
-from raftchaos.kubernetes import Kubernetes, controller_of
 from raftchaos.model.faults.host.scale import FAULT, ScaleParameters
+from raftchaos.network.kubernetes import Kubernetes, controller_of
 
 _RESOURCE_BY_KIND: Final = {"Deployment": "deployments", "StatefulSet": "statefulsets", "ReplicaSet": "replicasets"}
 

@@ -18,7 +18,7 @@ from raftchaos.faults.network import sock_diag
 from raftchaos.faults.network.netns import CommandError, NamespaceGoneError, NetNamespace
 from raftchaos.faults.network.sock_diag import TcpSocket
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 log = logging.getLogger(__name__)
 

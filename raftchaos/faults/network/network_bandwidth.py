@@ -14,7 +14,7 @@ from raftchaos.faults.network.nft_fault import TargetLocation
 from raftchaos.faults.network.ruleset import PacketAction, classifying_statements, policing_statements
 from raftchaos.faults.network.tc_fault import TcFault
 from raftchaos.model.faults.host.network_bandwidth import FAULT, NetworkBandwidthParameters
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 _INCOMING_BURST_BYTES: Final = 65_536
 """The number of bytes by which incoming traffic may briefly exceed the rate.

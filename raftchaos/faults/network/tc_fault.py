@@ -23,7 +23,7 @@ from raftchaos.faults.network.ruleset import Network, PacketMatch
 from raftchaos.faults.network.tc import ForeignQdiscError
 from raftchaos.model.faults.base import FaultType
 from raftchaos.model.faults.network_base import NetworkParameters
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 P = TypeVar("P", bound=NetworkParameters)
 

@@ -22,7 +22,7 @@ from raftchaos.faults.stress import process_tree
 from raftchaos.model.faults.host.custom import FAULT, CustomParameters
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 TARGET_PREFIX = "plugin:"
 _MAX_OUTPUT_BYTES = 4096

@@ -21,11 +21,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos import syscalls
 from raftchaos.errors import RevertFailed
 from raftchaos.faults.stress import process_tree
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import validate_executable
+from raftchaos.system import syscalls
 
 REVERT_TIMEOUT_SECONDS: Final = 1.2
 """How long `revert` may run.

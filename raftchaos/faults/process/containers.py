@@ -11,9 +11,9 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.process.procfs import ProcessStatus
+from raftchaos.network.blocking_http import HttpEndpoint, fetch
 
 _ENGINE_TIMEOUT_SECONDS: Final = 1.0  # A container engine normally answers within milliseconds.
 _MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024

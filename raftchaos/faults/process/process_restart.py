@@ -17,7 +17,6 @@ from pathlib import Path
 from subprocess import DEVNULL
 from typing import Final
 
-from raftchaos import syscalls
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import CatalogueFault, Host, NodeContext
 from raftchaos.faults.journal.records import UndoStep
@@ -29,6 +28,7 @@ from raftchaos.hints import InspectWith
 from raftchaos.model.faults.host.process_restart import FAULT, ProcessRestartParameters
 from raftchaos.subprocesses import spawn
 from raftchaos.subprocesses.plugin_files import plugin_executable
+from raftchaos.system import syscalls
 
 _COMMAND_TIMEOUT_SECONDS: Final = 60.0
 

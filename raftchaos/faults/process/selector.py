@@ -20,12 +20,12 @@ from raftchaos.errors import NotFound, Refused
 from raftchaos.faults.process import containers, pods, procfs
 from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, iter_processes, oldest_pid, read_process
 from raftchaos.faults.stress import process_tree
-from raftchaos.files import read_regular_file
 from raftchaos.hints import InspectWith
 from raftchaos.model.faults.process_selector import ProcessSelection
+from raftchaos.model.safe_regex import matches_shell_pattern
 from raftchaos.model.state.resolved import Pod
-from raftchaos.safe_regex import matches_shell_pattern
 from raftchaos.subprocesses import spawn
+from raftchaos.system.files import read_regular_file
 
 _MAX_TARGET_LENGTH: Final = 2 * limits.MAX_NAME_LENGTH
 """The longest target name that the cluster accepts."""

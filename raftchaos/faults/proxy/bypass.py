@@ -20,14 +20,14 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Final, TypeVar
 
-from raftchaos.address import is_wildcard_domain, parse_address, parse_service
 from raftchaos.errors import NotFound
 from raftchaos.faults.network import host_resolver, sock_diag
 from raftchaos.faults.network.netns import CommandError
 from raftchaos.faults.network.sock_diag import Endpoint, TcpSocket
 from raftchaos.faults.process import procfs
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.threads import DedicatedThread
+from raftchaos.network.address import is_wildcard_domain, parse_address, parse_service
+from raftchaos.system.threads import DedicatedThread
 
 T = TypeVar("T")
 

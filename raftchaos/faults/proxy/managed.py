@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from raftchaos import portability
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, encode_for_proxy
 from raftchaos.errors import NotFound, RaftchaosError, Refused
@@ -27,6 +26,7 @@ from raftchaos.model.faults.proxy import SCAN, proxy_fault_type
 from raftchaos.model.faults.proxy_base import ConnectionOrRequestParameters, ProxyParameters
 from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.system import portability
 
 
 class ProxyFault(CatalogueFault[ProxyParameters]):

@@ -29,7 +29,6 @@ from urllib.parse import quote
 from msgspec import ValidationError, convert
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.ports.proxy_spec import MAIN_LEASE, FaultSpec, encode_for_proxy
 from raftchaos.core.ports.toxiproxy import RequestedFault
@@ -41,6 +40,7 @@ from raftchaos.faults.runtime.injection import Injection, fault_seed
 from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.state.runs import PROXY_TARGET_PREFIX
+from raftchaos.system.clock import Clock
 
 _RENEWAL_INTERVAL_SECONDS: Final = 0.5
 """How often the main process renews `MAIN_LEASE`."""

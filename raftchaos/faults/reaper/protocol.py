@@ -23,8 +23,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import FrameDecoder, decode, encode
+from raftchaos.system.portability import short_socket_path
 
 SOCKET_NAME: Final = "reaper.sock"
 _MAX_CLIENTS: Final = 16

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from raftchaos.kubernetes import SERVICE_ACCOUNT
+from raftchaos.network.kubernetes import SERVICE_ACCOUNT
 from raftchaos.subprocesses import spawn
 
 CHECK_TIMEOUT_SECONDS: Final = 5.0

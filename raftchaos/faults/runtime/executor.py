@@ -29,7 +29,6 @@ from functools import partial
 from typing import Final, Protocol
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.core.fsm import run_reasons
 from raftchaos.core.ports.components import RevertResult
 from raftchaos.errors import ApiServerFailed, Conflict, InjectionFailed, NotFound, RaftchaosError, Refused
@@ -61,7 +60,8 @@ from raftchaos.model.api.faults import ObservedFault
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.proxy import INTERNAL_FAULTS
 from raftchaos.model.state.resolved import ResolvedStep
-from raftchaos.threads import run_blocking
+from raftchaos.system.clock import Clock
+from raftchaos.system.threads import run_blocking
 
 _CLOCK_POLL_SECONDS: Final = 0.5
 """How often the clock is read while waiting for the next beat of a pulse."""

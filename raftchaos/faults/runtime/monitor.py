@@ -20,7 +20,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.clock import Clock
 from raftchaos.core.fsm import run_reasons
 from raftchaos.errors import NotFound, RaftchaosError, Refused
 from raftchaos.faults.base import EndedInjections, Fault
@@ -30,7 +29,8 @@ from raftchaos.faults.runtime.error_guard import wrap_unexpected_errors
 from raftchaos.faults.runtime.injection import Injection
 from raftchaos.model.state.resolved import Pod, ResolvedStep
 from raftchaos.model.state.runs import AWAY_MS_COUNTER, RunId
-from raftchaos.threads import run_blocking
+from raftchaos.system.clock import Clock
+from raftchaos.system.threads import run_blocking
 
 log = logging.getLogger(__name__)
 

@@ -33,7 +33,7 @@ from raftchaos.faults.stress import cgroups, process_tree, progress_file, undo
 from raftchaos.model.faults.base import FaultType, Parameters
 from raftchaos.model.state.resolved import Pod
 from raftchaos.subprocesses import spawn
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 _GRACE_PERIOD_SECONDS: Final = 0.6  # A worker that takes longer to stop is killed.
 

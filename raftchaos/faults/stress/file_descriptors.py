@@ -23,7 +23,7 @@ from raftchaos.faults.process.procfs import ProcessHandle, ProcessStatus, read_p
 from raftchaos.faults.stress import headroom, process_tree, undo
 from raftchaos.faults.stress.base import StressorFault
 from raftchaos.model.faults.host.file_descriptors import FAULT, FileDescriptorsParameters
-from raftchaos.threads import run_blocking
+from raftchaos.system.threads import run_blocking
 
 _HOST_TARGET: Final = "descriptors"
 

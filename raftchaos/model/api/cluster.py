@@ -12,7 +12,6 @@ import msgspec
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.model.api.base import (
     END_OF_TEXT,
     Address,
@@ -27,6 +26,7 @@ from raftchaos.model.api.base import (
 )
 from raftchaos.model.api.faults import ActiveFault
 from raftchaos.model.state.nodes import NodeStatus
+from raftchaos.network.address import parse_address
 
 
 class Quorum(ApiObject, frozen=True, omit_defaults=True):

@@ -15,9 +15,9 @@ from msgspec import Meta, field
 from msgspec.structs import force_setattr
 
 from raftchaos import limits
-from raftchaos.address import parse_address, parse_port_range, parse_service
 from raftchaos.model.api.base import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.network.address import parse_address, parse_port_range, parse_service
 
 TOXIPROXY_RUN_PREFIX: Final = "toxiproxy:"
 """The prefix of run IDs for faults that were set through the toxiproxy API. Task IDs never contain a colon."""

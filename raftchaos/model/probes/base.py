@@ -15,13 +15,13 @@ from urllib.parse import urlsplit
 from msgspec import Meta
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.errors import UsageError
+from raftchaos.model.safe_regex import validate_regex
 from raftchaos.model.schema.base import Constraint, ErrorMessage, SpecModel, Validator, document_fields
 from raftchaos.model.schema.secrets import SECRET_OR_NAME, SECRET_URL
 from raftchaos.model.schema.values import HeaderValue, HttpToken
 from raftchaos.model.schema.violations import FieldConflict, InvalidValue, Violation
-from raftchaos.safe_regex import validate_regex
+from raftchaos.network.address import parse_address
 
 Share = Annotated[float, Meta(gt=0, lt=1)]
 """A fraction strictly between 0 and 1."""

@@ -14,8 +14,6 @@ from typing import Final
 
 from cryptography import x509
 
-from raftchaos.address import is_wildcard, parse_address
-from raftchaos.clock import Clock
 from raftchaos.config import PeerSettings
 from raftchaos.errors import DataCorrupt, HostEnvironmentError, Refused
 from raftchaos.identity.certificates import (
@@ -34,7 +32,9 @@ from raftchaos.identity.private_files import check_private_file
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import PeerTlsContexts
 from raftchaos.identity.tokens import JoinToken
+from raftchaos.network.address import is_wildcard, parse_address
 from raftchaos.peer.security.join import load_join_token
+from raftchaos.system.clock import Clock
 
 LOGGER = logging.getLogger(__name__)
 MIN_RENEWAL_INTERVAL_SECONDS: Final = 60.0

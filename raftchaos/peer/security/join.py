@@ -17,8 +17,6 @@ from typing import Final
 import msgspec
 
 from raftchaos import limits
-from raftchaos.address import format_address, is_loopback, parse_address
-from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client.http import ConnectError, IncompleteResponseError, PeerConnection
 from raftchaos.errors import NotFound, Refused, Unreachable, UsageError, error_from_problem
 from raftchaos.identity.certificates import certificate_to_pem, fingerprint_of, load_certificates
@@ -27,6 +25,8 @@ from raftchaos.identity.private_files import check_private_file
 from raftchaos.identity.tls import explain_tls_error, peer_context
 from raftchaos.identity.tokens import JoinToken, parse_join_token
 from raftchaos.model.api.cluster import JoinAnswer, JoinBody
+from raftchaos.network.address import format_address, is_loopback, parse_address
+from raftchaos.network.blocking_http import HttpEndpoint
 
 _MAX_RESPONSE_BYTES: Final = 1024 * 1024
 

@@ -8,8 +8,8 @@ from html.parser import HTMLParser
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.json_paths import find_all
 from raftchaos.model.http_requests import Capture
+from raftchaos.model.json_paths import find_all
 from raftchaos.model.state.probe_failures import JsonBodyTooLarge
 from raftchaos.probes.base import ProbeUnavailableError
 from raftchaos.probes.http.cookies import CookieStore

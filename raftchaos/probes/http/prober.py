@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 
-from raftchaos.json_paths import find_all
+from raftchaos.model.json_paths import find_all
 from raftchaos.model.probes.http import HttpExpected, HttpParameters
 from raftchaos.model.state.probe_failures import PendingOperation, ProbeFailure, ResponseTimeout
 from raftchaos.probes.base import ProbeAccess, Prober, call_with_cpu_limit

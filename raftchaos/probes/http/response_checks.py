@@ -22,9 +22,10 @@ import json
 from typing import Any, Final
 
 from raftchaos import limits
-from raftchaos.json_paths import find_all
 from raftchaos.model.http_requests import BodyExpected, ResponseExpected
+from raftchaos.model.json_paths import find_all
 from raftchaos.model.probes.http import HttpExpected
+from raftchaos.model.safe_regex import Glob
 from raftchaos.model.state.probe_failures import (
     BodyPartlySearched,
     CompletenessUnknown,
@@ -43,7 +44,6 @@ from raftchaos.model.state.response_shapes import ResponseBaseline, ResponseShap
 from raftchaos.probes.base import ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.http import response_shape
 from raftchaos.probes.response import HttpResponse
-from raftchaos.safe_regex import Glob
 
 Expectation = ResponseExpected | HttpExpected
 

@@ -18,7 +18,6 @@ from typing import Final
 
 from raftchaos import limits
 from raftchaos.core.stats.write_audit import WriteAuditFindings, WriteAuditRequest, WriteAuditStatus, WriteLog
-from raftchaos.http_client import describe_connect_error
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.spec.write_audit import protocol_of
 from raftchaos.model.state.probe_failures import (
@@ -38,6 +37,7 @@ from raftchaos.model.state.probe_failures import (
     StoreTlsFailed,
     TooManyWrites,
 )
+from raftchaos.network.http_client import describe_connect_error
 from raftchaos.probes.base import ProbeAccess, ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.service_client import connect_failure, request_failure

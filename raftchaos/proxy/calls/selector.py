@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 
 from raftchaos.model.faults.proxy_base import CallSelection
-from raftchaos.safe_regex import Glob
+from raftchaos.model.safe_regex import Glob
 
 
 class _NamePattern:

@@ -28,7 +28,6 @@ from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import FaultRefused, ProxyUnavailable, Refused
 from raftchaos.model.proxy_statistics import ProxyStatistics
-from raftchaos.portability import receive_with_fds, short_socket_path
 from raftchaos.proxy.control.messages import (
     ControlRequest,
     ControlResponse,
@@ -40,6 +39,7 @@ from raftchaos.proxy.control.protocol import ANCILLARY_BUFFER_BYTES
 from raftchaos.proxy.stats.effects import Effects
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import FrameDecoder, FrameError, decode, encode
+from raftchaos.system.portability import receive_with_fds, short_socket_path
 
 _READ_BYTES = 65536
 T = TypeVar("T")

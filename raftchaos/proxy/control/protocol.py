@@ -15,8 +15,8 @@ from typing import Any
 
 from raftchaos import limits
 from raftchaos.errors import ProxyUnavailable, Refused
-from raftchaos.portability import short_socket_path
 from raftchaos.records.wire import FrameError, send_request
+from raftchaos.system.portability import short_socket_path
 
 ANCILLARY_BUFFER_BYTES = socket.CMSG_SPACE(limits.MAX_CONTROL_FDS * array.array("i").itemsize)
 

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.files import is_locked
 from raftchaos.proxy.runtime.fault_table import FaultTable
 from raftchaos.subprocesses import spawn
+from raftchaos.system.files import is_locked
 
 _RESTART_INTERVAL_SECONDS: Final = 2.0  # This is the minimum time between two attempts to start a reaper.
 

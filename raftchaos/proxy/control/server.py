@@ -21,12 +21,11 @@ from typing import Any, Final, get_type_hints
 
 from msgspec import ValidationError
 
-from raftchaos import limits, logs
+from raftchaos import limits
 from raftchaos._version import VERSION
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.errors import HostEnvironmentError, RaftchaosError, UsageError
-from raftchaos.portability import private_socket_credentials, short_socket_path
 from raftchaos.proxy.control.client import ControlChannel, close_all
 from raftchaos.proxy.control.messages import (
     ControlRequest,
@@ -38,6 +37,8 @@ from raftchaos.proxy.control.messages import (
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.records.record import from_plain
 from raftchaos.records.wire import FrameError
+from raftchaos.system import logs
+from raftchaos.system.portability import private_socket_credentials, short_socket_path
 
 _MAX_CLIENTS: Final = 16
 

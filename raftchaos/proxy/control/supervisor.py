@@ -23,9 +23,8 @@ from typing import Any, Final, Self, TypeVar, cast
 
 from msgspec import structs
 
-from raftchaos import limits, portability
+from raftchaos import limits
 from raftchaos._version import VERSION
-from raftchaos.clock import Backoff, Clock
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import LEASES, NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
@@ -35,7 +34,9 @@ from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.stats.effects import Effects, merge_effects
 from raftchaos.subprocesses import spawn
-from raftchaos.threads import shielded
+from raftchaos.system import portability
+from raftchaos.system.clock import Backoff, Clock
+from raftchaos.system.threads import shielded
 
 _START_TIMEOUT_SECONDS: Final = 30.0  # This is long enough even for an overloaded machine.
 _MAX_RESTART_BACKOFF_SECONDS: Final = 2.0  # This caps the pause between restarts of a process that keeps failing.

@@ -17,9 +17,9 @@ from urllib.parse import parse_qsl, unquote, unquote_to_bytes
 from raftchaos.model.faults import proxy_base
 from raftchaos.model.faults.proxy_base import BodyRange, ConnectionMatch
 from raftchaos.model.faults.sql_base import StatementMatch
+from raftchaos.model.safe_regex import Glob
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.protocols.http1.parser import RequestHead
-from raftchaos.safe_regex import Glob
 
 _TRACEPARENT: Final = re.compile(r"(?!ff)[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}(?:-|$)")
 _PERCENT_SIGN: Final = ord("%")

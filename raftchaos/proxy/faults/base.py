@@ -25,6 +25,7 @@ from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 from raftchaos import limits
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
+from raftchaos.model.safe_regex import Glob
 from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.calls.call import CallDescription
@@ -37,7 +38,6 @@ from raftchaos.proxy.protocols.http1.framing import Exchange
 from raftchaos.proxy.protocols.http1.parser import RequestHead, ResponseHead, request_body, response_body
 from raftchaos.proxy.protocols.http1.rewrite import FAULT_NAME_HEADER, Edit, MutableHead, accepting_decodable_codings
 from raftchaos.proxy.protocols.sql_statements import split_statements, write_command
-from raftchaos.safe_regex import Glob
 
 _REASON_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
+from raftchaos.model.safe_regex import Glob
 from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
@@ -25,7 +26,6 @@ from raftchaos.proxy.protocols.kafka.codec import TAGGED_FIELDS, FieldValues, Sc
 from raftchaos.proxy.protocols.kafka.filter import TOPIC_NAMES, KafkaToxic, RequestChange
 from raftchaos.proxy.protocols.kafka.messages import Api, DecodedMessage, RequestHeader
 from raftchaos.proxy.protocols.request_response import ProtocolError
-from raftchaos.safe_regex import Glob
 
 _WRITE_APIS: Final = (kafka.PRODUCE,)
 _READ_APIS: Final = (kafka.FETCH, kafka.LIST_OFFSETS)

@@ -14,6 +14,7 @@ from functools import partial
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos.model.faults.proxy.redis_error import RedisErrorParameters
+from raftchaos.model.safe_regex import Glob
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic
@@ -23,7 +24,6 @@ from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, Comman
 from raftchaos.proxy.protocols.redis.scripts import SCRIPT_COMMANDS, WRITABLE_SCRIPT_COMMANDS, translate_write_error
 from raftchaos.proxy.protocols.redis.toxic import RedisToxic, ReplyRewrite, ServerQuery
 from raftchaos.proxy.protocols.redis.unblocking import UNBLOCKED_REPLY
-from raftchaos.safe_regex import Glob
 
 _MAX_ASKING_CONNECTIONS: Final = 8
 """The number of connections on which one fault asks the server, at most.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from raftchaos.address import is_loopback, is_wildcard, parse_address, parse_port_range, parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import UsageError
+from raftchaos.network.address import is_loopback, is_wildcard, parse_address, parse_port_range, parse_service
 
 
 def bypasses_proxies(servers: Sequence[str], proxy: ProxySpec, listen: str) -> bool:

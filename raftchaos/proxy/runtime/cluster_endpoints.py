@@ -18,7 +18,9 @@ from typing import Any, Final, cast
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos.address import (
+from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
+from raftchaos.errors import RaftchaosError, UnsupportedFormat
+from raftchaos.network.address import (
     format_address,
     is_host,
     is_link_local,
@@ -27,8 +29,6 @@ from raftchaos.address import (
     parse_address,
     parse_port_range,
 )
-from raftchaos.core.ports.proxy_spec import AnnouncedServers, ClusterSpec
-from raftchaos.errors import RaftchaosError, UnsupportedFormat
 from raftchaos.proxy.protocols.address_rewrite import AddressRewriter, HostPort
 from raftchaos.proxy.protocols.kafka.address_rewrite import KafkaAddressRewriter
 from raftchaos.proxy.protocols.mongodb import codec as mongodb_codec

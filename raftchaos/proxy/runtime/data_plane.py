@@ -18,8 +18,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from raftchaos import limits, portability
-from raftchaos.clock import Clock
+from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import NODE_LEASE, FaultSpec, ProxySpec
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import UnsupportedFormat, UsageError
@@ -40,6 +39,8 @@ from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from raftchaos.proxy.stats.calls import take_call_log
 from raftchaos.proxy.stats.effects import Effects
 from raftchaos.proxy.tls.sni import PassthroughRelay
+from raftchaos.system import portability
+from raftchaos.system.clock import Clock
 
 _MAX_BUCKET_BYTES_PER_RESPONSE: Final = limits.MAX_CONTROL_FRAME_BYTES - limits.MAX_BUCKET_BYTES
 """Once a response has reached this size, it takes no more traffic buckets: another could exceed the frame limit."""

@@ -25,9 +25,9 @@ from typing import Final, Protocol, cast
 
 from raftchaos import limits
 from raftchaos.identity.tls_termination import RejectionDetectingSSLObject
-from raftchaos.portability import open_socket_of
 from raftchaos.proxy.runtime.work_budget import MIN_SLICE_BYTES, SocketEvent, WorkBudget
 from raftchaos.subprocesses.sandbox import SANDBOX_UID
+from raftchaos.system.portability import open_socket_of
 
 PAUSED_BY_WRITE_BUFFER: Final = 1
 """The pause reason for a full write buffer at the opposite socket."""

@@ -29,18 +29,16 @@ from typing import Final, Protocol, cast
 
 from aiohappyeyeballs import AddrInfoType
 
-from raftchaos import limits, portability
-from raftchaos.address import HTTPS_PREFIX, format_address, is_wildcard_domain, matches_host, parse_service
-from raftchaos.clock import Clock
+from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import RaftchaosError
-from raftchaos.forward_proxy import ForwardProxy, forward_proxy_url
 from raftchaos.identity.tls_termination import TlsTermination, defective_certificate_path
 from raftchaos.identity.tls_upstream import UpstreamTls
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.state.coverage import MissCause
-from raftchaos.own_addresses import Listener, on_all_addresses, reaches_listener
-from raftchaos.portability import open_socket_of
+from raftchaos.network.address import HTTPS_PREFIX, format_address, is_wildcard_domain, matches_host, parse_service
+from raftchaos.network.forward_proxy import ForwardProxy, forward_proxy_url
+from raftchaos.network.own_addresses import Listener, on_all_addresses, reaches_listener
 from raftchaos.proxy.engine.commands import Command
 from raftchaos.proxy.engine.delay_queue import BufferBudget
 from raftchaos.proxy.engine.engine import Engine
@@ -73,6 +71,9 @@ from raftchaos.proxy.tls.mysql_upstream import MySqlUpstreamTls
 from raftchaos.proxy.tls.pinning import PinningDetector, TlsClientKey
 from raftchaos.proxy.tls.sni import PassthroughRelay, peek_client_hello
 from raftchaos.proxy.tls.starttls import POSTGRESQL_ALPN, StartTlsProtocol, StartTlsSession
+from raftchaos.system import portability
+from raftchaos.system.clock import Clock
+from raftchaos.system.portability import open_socket_of
 
 _HTTPS_PORT: Final = 443
 

@@ -16,7 +16,7 @@ import os
 from collections.abc import Callable
 from typing import Final
 
-from raftchaos import portability
+from raftchaos.system import portability
 
 _COMPACTION_THRESHOLD: Final = 1_000
 """Canceled timers are purged when there are more than this many and they make up more than half of the heap."""

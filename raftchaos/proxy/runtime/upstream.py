@@ -22,10 +22,10 @@ from typing import Any, Final
 from aiohappyeyeballs import AddrInfoType, start_connection
 
 from raftchaos import limits
-from raftchaos.address import parse_service
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.forward_proxy import ForwardProxy
-from raftchaos.portability import nonblocking_unix_socket, short_socket_path
+from raftchaos.network.address import parse_service
+from raftchaos.network.forward_proxy import ForwardProxy
+from raftchaos.system.portability import nonblocking_unix_socket, short_socket_path
 
 _SIOCGSKNS: Final = 0x894C
 """The ioctl that returns a descriptor for the network namespace of a socket (linux/sockios.h)."""

@@ -11,7 +11,6 @@ from typing import Any
 from raftchaos.agent.agent import Agent
 from raftchaos.agent.context import PeerContext
 from raftchaos.agent.halts import LocalHalts
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.commands import Command, LeaderStarted, PlanRuns, RegisterNode, SubmitTask, encode
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
@@ -25,6 +24,7 @@ from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedOrchestration, ResolvedStep, SafetyLimits, TargetRule
 from raftchaos.model.state.runs import Run, RunId, RunStatus
 from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 

@@ -14,12 +14,12 @@ import aiohttp
 
 from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
-from raftchaos.http_client import http_session
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.tls import PeerTlsContexts, client_context
 from raftchaos.identity.tokens import new_api_token
+from raftchaos.network.http_client import http_session
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_peer import FakePeer, SharedLog
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files
 

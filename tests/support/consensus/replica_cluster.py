@@ -9,12 +9,12 @@ import random
 from pathlib import Path
 from typing import Any
 
-from raftchaos.clock import SystemClock
 from raftchaos.consensus.config import Timeouts
 from raftchaos.consensus.replica import Replica, ReplicaConfig
 from raftchaos.core.ports.components import CommittedEntry, ReplicatedLog
 from raftchaos.errors import Conflict
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.waiting import until
 

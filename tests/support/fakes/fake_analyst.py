@@ -7,9 +7,9 @@ from typing import Any
 
 from raftchaos.analytics.analyst.protocol import Query, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
-from raftchaos.clock import Clock
 from raftchaos.errors import error_from_code
 from raftchaos.records.record import pack, unpack
+from raftchaos.system.clock import Clock
 
 
 class FakeAnalyst:

@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from raftchaos import limits
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.consensus.notify import Waiters
 from raftchaos.core.ports.components import CommittedEntry, ProposalResult, ReplicaStatus, StateMachine
 from raftchaos.errors import Busy, Conflict, NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused
 from raftchaos.model.api.cluster import Quorum
+from raftchaos.system.clock import Clock, SystemClock
 
 
 class InMemoryNetwork:

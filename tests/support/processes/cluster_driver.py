@@ -18,8 +18,8 @@ from typing import Any
 
 import psutil
 
-from raftchaos.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.identity.unix_socket import find_socket, remove_stale_socket
+from raftchaos.network.blocking_http import BlockingConnection, HttpEndpoint
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
 

@@ -15,7 +15,6 @@ from typing import Any, Self
 from unittest import mock
 
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.faults.journal.plan import StepOutcome, UndoPass
 from raftchaos.model.faults.catalog import FAULTS
@@ -23,6 +22,7 @@ from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.subprocesses.ports import free_ports
+from raftchaos.system.clock import SystemClock
 from tests.support.waiting import until
 
 LEASE_SECONDS = 60.0

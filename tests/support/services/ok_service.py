@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 from aiohttp import web
 
-from raftchaos.address import parse_address
+from raftchaos.network.address import parse_address
 
 
 @asynccontextmanager

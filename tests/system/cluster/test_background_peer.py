@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.address import parse_address
 from raftchaos.identity.unix_socket import find_peer_pid
+from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
 from tests.support.services.real_servers import redis, running_server

@@ -18,10 +18,10 @@ import psutil
 import pytest
 
 from raftchaos import Client
-from raftchaos.address import parse_address
 from raftchaos.errors import InjectionFailed, InvalidDocument, OutcomeUnknown, UsageError
 from raftchaos.model.faults.proxy import PROXY_FAULTS, proxy_fault_type
 from raftchaos.model.state.statuses import TaskStatus
+from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.testing.chaos import Chaos, Proxy, UntouchedFault
 from raftchaos.testing.shared_peer import join_shared_peer

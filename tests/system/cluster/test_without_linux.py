@@ -14,10 +14,10 @@ from pathlib import Path
 import psutil
 import pytest
 
-from raftchaos.files import is_locked
 from raftchaos.identity import unix_socket
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.files import is_locked
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import PeerProcess, command_line_of, run_raftchaos, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
@@ -191,7 +191,7 @@ def test_a_fault_ends_when_the_peer_freezes_and_when_it_is_killed(own_laptop: La
 LOCAL_CHECKS = """
 import socket
 from raftchaos.console.sessions import is_same_user
-from raftchaos.own_addresses import on_all_addresses, reaches_listener
+from raftchaos.network.own_addresses import on_all_addresses, reaches_listener
 
 assert reaches_listener("0.0.0.0", 7480, on_all_addresses([7480]))
 assert not reaches_listener("203.0.113.77", 7480, on_all_addresses([7480]))

@@ -11,7 +11,7 @@ import numpy as np
 
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.clock import SystemClock
+from raftchaos.system.clock import SystemClock
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster
 

@@ -19,8 +19,8 @@ from typing import Any
 import psutil
 import pytest
 
-from raftchaos.address import parse_address
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, remove_stale_socket
+from raftchaos.network.address import parse_address
 from raftchaos.scan.plan import StartProblem
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import PeerProcess, wait_until

@@ -13,7 +13,6 @@ from raftchaos import limits
 from raftchaos.agent.capability_check import CapabilityChecker, CapabilityRequest, CapabilityResponse, StepCapability
 from raftchaos.agent.context import PeerContext
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.log_clock import LogClock
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.ports.components import DryRunDetails
@@ -28,6 +27,7 @@ from raftchaos.model.state.resolved import (
     TargetRule,
 )
 from raftchaos.model.state.statuses import CoordinationMode
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 
 pytestmark = pytest.mark.usefixtures("virtual_clock")

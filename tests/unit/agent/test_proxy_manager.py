@@ -12,10 +12,8 @@ import pytest
 from cryptography import x509
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.agent.proxy_config import listen_on
 from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.components import HasFileno
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import (
@@ -29,7 +27,9 @@ from raftchaos.errors import (
 )
 from raftchaos.identity.certificates import load_certificates
 from raftchaos.model.proxy_statistics import ProxyStatistics
+from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.tls.server_certificates import write_certificate
 

@@ -14,14 +14,14 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.address import parse_address, unix_socket_name
 from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.core.ports.proxy_spec import FaultSpec
 from raftchaos.errors import NotFound, Refused
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
+from raftchaos.network.address import parse_address, unix_socket_name
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 pytestmark = pytest.mark.usefixtures("forked_proxies")

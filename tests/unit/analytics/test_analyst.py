@@ -23,7 +23,6 @@ from raftchaos.analytics.analyst.protocol import FROM_MAIN, TO_MAIN, FaultUpdate
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import AnalystUnavailable, Busy, NotFound, TooLarge
@@ -32,6 +31,7 @@ from raftchaos.peer.analytics_feed import AnalyticsFeed
 from raftchaos.peer.health import NodeHealth
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.records.frames import frame_receiver
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.waiting import until

@@ -18,10 +18,10 @@ from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.events import ChaosEvent
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.clock import SystemClock
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import NotFound, RaftchaosError, UsageError
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_clock import FakeClock
 
 T0 = 1_700_000_000

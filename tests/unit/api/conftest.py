@@ -6,7 +6,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, secured_peer
 from tests.support.api_servers import served
 from tests.support.fakes.fake_peer import ServedPeers

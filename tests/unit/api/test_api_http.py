@@ -17,9 +17,9 @@ from raftchaos import limits
 from raftchaos.api import ApiServer
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES, Role
-from raftchaos.clock import SystemClock
 from raftchaos.errors import HostEnvironmentError, NoQuorum, error_classes_by_code, error_from_problem
 from raftchaos.http_server.server import aiohttp_logger
+from raftchaos.system.clock import SystemClock
 from tests.support.api.plain_http import API, assert_problem
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 

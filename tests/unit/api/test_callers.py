@@ -20,16 +20,16 @@ from raftchaos.api import ApiServer, auth
 from raftchaos.api.auth import ListenerPolicy
 from raftchaos.api.routes import ROUTES
 from raftchaos.client import Client, Credentials
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
 from raftchaos.errors import Forbidden, Refused, TooManyFailures, Unauthenticated, Unreachable, UsageError
-from raftchaos.http_client import http_session
 from raftchaos.http_server.fair_queue import CpuBudget
 from raftchaos.identity.certificates import CertificateAuthority
 from raftchaos.identity.subjects import PEER, Subject
 from raftchaos.identity.tls import client_context
 from raftchaos.identity.tokens import new_api_token, new_join_token
 from raftchaos.model.state.roles import ASSIGNABLE_ROLES, Role
+from raftchaos.network.http_client import http_session
+from raftchaos.system.clock import SystemClock
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.fakes.fake_peer import DIRECTORY
 from tests.support.tls.cluster_certificates import CLUSTER, peer_files

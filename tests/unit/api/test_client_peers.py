@@ -11,7 +11,6 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos.address import parse_peers
 from raftchaos.client import new_task_id
 from raftchaos.errors import (
     ApiServerFailed,
@@ -24,6 +23,7 @@ from raftchaos.errors import (
     UsageError,
 )
 from raftchaos.model.state.resolved import ResolvedOrchestration
+from raftchaos.network.address import parse_peers
 from tests.support.api.plain_http import insecure_client
 from tests.support.fakes.fake_peer import Document, ServedPeers, TaskDriver
 from tests.support.waiting import until

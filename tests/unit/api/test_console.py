@@ -10,8 +10,8 @@ from yarl import URL
 
 from raftchaos.api.handlers.console import STATIC_DIRECTORY
 from raftchaos.core.fsm import commands
-from raftchaos.http_client import http_session
 from raftchaos.identity.tls import client_context
+from raftchaos.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
 
 API = "/api/v1"

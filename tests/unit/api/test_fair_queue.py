@@ -10,9 +10,9 @@ import aiohttp
 import pytest
 
 from raftchaos import limits
-from raftchaos.http_client import http_session
 from raftchaos.http_server.fair_queue import CpuBudget, SingleFlight, eviction_order
 from raftchaos.identity.tls import client_context
+from raftchaos.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.waiting import until
 

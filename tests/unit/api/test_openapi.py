@@ -14,9 +14,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.api.routes import PREFIX, ROUTES
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import commands
 from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 

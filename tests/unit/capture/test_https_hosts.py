@@ -18,7 +18,6 @@ from subprocess import PIPE
 
 import pytest
 
-from raftchaos.address import parse_address
 from raftchaos.capture.hosts import HostPattern
 from raftchaos.capture.process import ProcessOptions
 from raftchaos.capture.session import Capture
@@ -27,6 +26,7 @@ from raftchaos.errors import Refused, UsageError
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
 from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.testing.chaos import Chaos
 from raftchaos.testing.shared_peer import join_shared_peer

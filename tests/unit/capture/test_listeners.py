@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.address import format_address
 from raftchaos.capture.addresses import family_of
 from raftchaos.capture.hosts import Prober, Reachability
 from raftchaos.capture.listeners import ListenerTable
+from raftchaos.network.address import format_address
 from tests.support.processes.capture_driver import GreetingServer
 from tests.support.waiting import until
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.address import DEFAULT_API
 from raftchaos.config import (
     default_name,
     load_settings,
@@ -15,6 +14,7 @@ from raftchaos.config import (
 )
 from raftchaos.errors import InvalidDocument, UsageError
 from raftchaos.model.schema.names import is_name
+from raftchaos.network.address import DEFAULT_API
 
 CONFIG = """\
 name: node-7

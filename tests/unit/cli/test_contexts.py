@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.address import DEFAULT_API
 from raftchaos.cli import AUTO_PEER, local_peer
 from raftchaos.cli.commands.exec import command as exec_command
 from raftchaos.cli.connection import call_peer
@@ -17,7 +16,8 @@ from raftchaos.cli.contexts import Login, credentials_for, write_context
 from raftchaos.client import Client
 from raftchaos.errors import HostEnvironmentError, Unreachable, UsageError
 from raftchaos.identity import unix_socket
-from raftchaos.portability import short_socket_path
+from raftchaos.network.address import DEFAULT_API
+from raftchaos.system.portability import short_socket_path
 
 LOCAL_ADDRESS = DEFAULT_API
 REMOTE_ADDRESS = "node-1.example:7480"

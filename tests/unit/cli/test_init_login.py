@@ -13,9 +13,9 @@ from urllib.parse import urlencode
 import pytest
 import yaml
 
-from raftchaos import portability
 from raftchaos.cli.init_application import PASSWORD_VARIABLE
 from raftchaos.config import load_settings
+from raftchaos.system import portability
 from tests.support.cli import CliResult
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, OrderService, order_service
 

@@ -15,7 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import limits, logs
+from raftchaos import limits
+from raftchaos.system import logs
 
 
 def record(message: str = "hello %s", *args: object, exc_info: object = None) -> logging.LogRecord:
@@ -88,9 +89,11 @@ def test_the_ring_buffer_is_bounded_and_drained_once() -> None:
 
 @pytest.mark.parametrize("style", ["json", "console"])
 def test_child_processes_log_in_the_format_of_the_main_process(style: str) -> None:
-    child_code = "from raftchaos import logs; import logging; logs.set_up_child('analyst'); logging.warning('well')"
+    child_code = (
+        "from raftchaos.system import logs; import logging; logs.set_up_child('analyst'); logging.warning('well')"
+    )
     main_code = (
-        "import subprocess, sys\nfrom raftchaos import logs\n"
+        "import subprocess, sys\nfrom raftchaos.system import logs\n"
         f"logs.set_up('warning', {style!r}, 'node-7')\n"
         f"subprocess.run([sys.executable, '-c', {child_code!r}], check=True)\n"
         "import logging; logging.info('no')\n"
@@ -112,7 +115,7 @@ def test_child_processes_log_in_the_format_of_the_main_process(style: str) -> No
 def test_logging_does_not_block_on_a_full_pipe_and_counts_lost_lines() -> None:
     """A blocked main process would lose its lease, and a blocked reaper would revert nothing."""
     code = (
-        "import logging, sys\nfrom raftchaos import logs\nlogs.set_up('info', 'console', 'n')\n"
+        "import logging, sys\nfrom raftchaos.system import logs\nlogs.set_up('info', 'console', 'n')\n"
         "for place in range(3000): logging.info('%d %s', place, 'x' * 100)\n"
         "print('here', flush=True)\nsys.stdin.read()\nlogging.info('again')\n"
     )
@@ -137,7 +140,7 @@ def test_logging_does_not_block_on_a_full_pipe_and_counts_lost_lines() -> None:
 def test_logging_does_not_block_on_a_terminal_that_accepts_part_of_a_line() -> None:
     """A terminal whose window hangs behaves like this. After Ctrl-S, it accepts nothing at all."""
     code = (
-        "import logging\nfrom raftchaos import logs\nlogs.set_up('info', 'console', 'n')\n"
+        "import logging\nfrom raftchaos.system import logs\nlogs.set_up('info', 'console', 'n')\n"
         "for place in range(3000): logging.info('%d %s', place, 'x' * 100)\n"
     )
     controller_fd, terminal_fd = pty.openpty()

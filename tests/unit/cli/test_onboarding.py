@@ -16,11 +16,11 @@ import pytest
 from raftchaos.cli import init_prompts
 from raftchaos.cli.files import read_documents
 from raftchaos.config import load_settings, peer_settings, read_config
-from raftchaos.files import open_lock
 from raftchaos.model.loader import resolve
 from raftchaos.onboarding import dependencies, peer
 from raftchaos.onboarding.dependencies import Socket
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.files import open_lock
 from tests.support.cli import CliResult
 
 INIT_OPTIONS = ("--service", "127.0.0.1:1", "--depends-on", "127.0.0.1:2", "--below-ms", "500")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.blocking_http import (
+from raftchaos.network.blocking_http import (
     BlockingConnection,
     BufferedResponse,
     EmptyResponseError,

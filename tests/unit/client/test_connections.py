@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.blocking_http import HttpEndpoint
 from raftchaos.client import Client
 from raftchaos.client.endpoints import Credentials
 from raftchaos.client.http import ConnectError, ConnectionPool, IncompleteResponseError, PeerConnection
 from raftchaos.client.transport import ApiRequest, ResponseLostError, Transport
 from raftchaos.errors import TooLarge
+from raftchaos.network.blocking_http import HttpEndpoint
 from tests.support.tls.server_certificates import write_certificate
 
 

@@ -14,7 +14,7 @@ import pytest
 from aiohttp import web
 
 from raftchaos.demo import shop
-from raftchaos.http_client import NoResponseError, http_session
+from raftchaos.network.http_client import NoResponseError, http_session
 from tests.support.api.plain_http import insecure_client
 
 ROOT = Path(__file__).parents[3]
@@ -111,4 +111,4 @@ def test_every_session_is_made_in_one_place() -> None:
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.Call) and re.fullmatch(r"(.*\.)?ClientSession|aiohttp\.request", ast.unparse(node.func))
     ]
-    assert [call_site.partition(":")[0] for call_site in call_sites] == ["raftchaos/http_client.py"], call_sites
+    assert [call_site.partition(":")[0] for call_site in call_sites] == ["raftchaos/network/http_client.py"], call_sites

@@ -14,11 +14,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, RejectionLog
 from raftchaos.consensus.transport.messages import SCHEMA, validate
 from raftchaos.core.stats.rolling_counter import PerMinuteCounter
+from raftchaos.network.address import parse_address
 from raftchaos.records import wire
 from raftchaos.records.record import pack
 from tests.support.consensus.replica_cluster import RealCluster

@@ -14,13 +14,13 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.address import parse_address
 from raftchaos.consensus import codec
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.transport import handshake
 from raftchaos.consensus.transport.handshake import Hello, PeerIdentity, Refusal
 from raftchaos.identity.certificates import CertificateAuthority, certificate_to_pem
 from raftchaos.identity.tls import PeerTlsContexts, peer_context, server_context
+from raftchaos.network.address import parse_address
 from raftchaos.records import wire
 from raftchaos.records.record import pack
 from raftchaos.records.wire import LENGTH_PREFIX

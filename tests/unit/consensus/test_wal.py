@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import files
 from raftchaos.consensus.entries import Configuration
 from raftchaos.consensus.storage import bootstrap, hard_state
 from raftchaos.consensus.storage.snapshot import Snapshot
 from raftchaos.consensus.storage.wal import DurableJournal
 from raftchaos.errors import Conflict, DataCorrupt, HostEnvironmentError, UnsupportedFormat
 from raftchaos.records.formats import RAFT_LOG
+from raftchaos.system import files
 from tests.support.consensus.virtual_cluster import command_entry
 
 

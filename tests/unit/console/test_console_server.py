@@ -19,7 +19,7 @@ from raftchaos.console.server import ConsoleServer
 from raftchaos.console.sessions import LINK_LIFETIME_SECONDS, Sessions, is_same_user
 from raftchaos.core.fsm import commands
 from raftchaos.errors import HostEnvironmentError
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 from tests.support.api.secured_peer import SecuredPeer, secured_peer
 
 API = "/api/v1"

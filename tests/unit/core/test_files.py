@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.files import write_atomically
+from raftchaos.system.files import write_atomically
 
 
 @pytest.mark.parametrize("link", [False, True])

@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 
 from raftchaos.demo import shop
-from raftchaos.http_client import http_session
+from raftchaos.network.http_client import http_session
 from raftchaos.subprocesses.ports import free_port
 
 

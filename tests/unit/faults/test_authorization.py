@@ -21,7 +21,6 @@ from raftchaos.faults.kubernetes import authorization
 from raftchaos.faults.process import pods
 from raftchaos.faults.runtime import blast_radius, targets
 from raftchaos.faults.runtime.executor import FaultExecutor
-from raftchaos.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
 from raftchaos.model.faults.base import Parameters
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.host.cpu_load import CpuLoadParameters
@@ -46,6 +45,7 @@ from raftchaos.model.state.resolved import (
     ResolvedProbe,
     ResolvedStep,
 )
+from raftchaos.network.kubernetes import ACCESS_REVIEWS_PATH, CONSENT_ANNOTATION, Json, Kubernetes
 from tests.support.core.state_machine_driver import orchestration
 from tests.support.fakes.fake_clock import FakeClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.stats.counters import Meter
 from raftchaos.errors import NotFound, RevertFailed, UsageError
 from raftchaos.faults import build_fault
@@ -21,6 +20,7 @@ from raftchaos.faults.runtime.capabilities import REQUIREMENTS, Requirement
 from raftchaos.faults.runtime.executor import FaultExecutor
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

@@ -8,11 +8,11 @@ from typing import NoReturn
 
 import pytest
 
-from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.stress import cgroups, cpu_load, disk_fill, headroom
 from raftchaos.model.spec.safety import SELF_HARM
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 
 MEBI = 1024 * 1024

@@ -15,7 +15,6 @@ from typing import Any
 
 import pytest
 
-from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed, NotFound, RaftchaosError, Refused
 from raftchaos.faults import PLUGIN_MODULES, build_fault
 from raftchaos.faults.base import Fault, Host, NodeContext
@@ -25,6 +24,7 @@ from raftchaos.faults.runtime.injection import Injection, build_undo_plan
 from raftchaos.faults.stress import process_tree
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.faults.host.custom import CustomParameters
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 

@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.clock import SystemClock
 from raftchaos.errors import InjectionFailed
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import inbound_redirect
@@ -25,6 +24,7 @@ from raftchaos.model.kubelet_probes import KUBELET_PROBES_SAFETY_NET, KubeletPro
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.waiting import until
 
 

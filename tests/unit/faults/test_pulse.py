@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm import run_reasons
 from raftchaos.errors import InjectionFailed, Refused
 from raftchaos.faults.base import EndedInjections, Host, NodeContext
@@ -29,6 +28,7 @@ from raftchaos.model.faults.host.custom import CustomParameters
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
 from raftchaos.model.state.runs import AWAY_MS_COUNTER
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until

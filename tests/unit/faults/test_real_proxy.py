@@ -13,9 +13,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.address import parse_address
 from raftchaos.agent.proxy_manager import ProxyManager
-from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host
@@ -28,7 +26,9 @@ from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.validator import parse_model_or_raise
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.model.state.resolved import ResolvedFault, ResolvedStep
+from raftchaos.network.address import parse_address
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.faults.executor_driver import undo_open_records
 from tests.support.waiting import until
 

@@ -13,7 +13,6 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.client import Client, Credentials
-from raftchaos.clock import SystemClock
 from raftchaos.console.server import ConsoleServer
 from raftchaos.http_server.server import HttpServer
 from raftchaos.operator.admission import AdmissionWebhook
@@ -23,6 +22,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.server import serve_https
 from raftchaos.operator.webhook_config import WebhookRegistrar
+from raftchaos.system.clock import SystemClock
 from tests.support.api.secured_peer import secured_peer
 from tests.support.toxiproxy_api import ToxiproxyApiDriver
 from tests.support.webhook_registry import FakeWebhookRegistry

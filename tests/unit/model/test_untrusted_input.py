@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.address import is_host
 from raftchaos.config import read_config
 from raftchaos.errors import InvalidDocument, RaftchaosError
 from raftchaos.model.loader import load_documents
 from raftchaos.model.spec.write_audit import StoreUrl, parse_store_url
+from raftchaos.network.address import is_host
 from raftchaos.report.scan.accepted import parse_accepted
 
 

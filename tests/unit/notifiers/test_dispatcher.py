@@ -12,13 +12,13 @@ import pytest
 from aiohttp import web
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.fsm.commands import Command, Halt, NoticesDelivered, RegisterNode, decode, encode
 from raftchaos.core.fsm.dedup import RequestIdGenerator
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.model.notifiers import WEBHOOK, NotifierSettings
 from raftchaos.notifiers.dispatcher import NoticeDispatcher
 from raftchaos.notifiers.notifier import Notifier
+from raftchaos.system.clock import SystemClock
 from raftchaos.telemetry.counts import PeerCounters
 from tests.support.fakes.fake_replica import InMemoryNetwork, InMemoryReplica
 from tests.support.services.notification_receiver import NotificationReceiver, respond_ok, run_probe, secret_file

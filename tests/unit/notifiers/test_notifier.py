@@ -15,8 +15,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos import limits, threads
-from raftchaos.clock import SystemClock
+from raftchaos import limits
 from raftchaos.core.fsm.notices import Notice
 from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.notifiers import SLACK, WEBHOOK, NotifierSettings
@@ -28,6 +27,8 @@ from raftchaos.model.state.statuses import ReasonCategory
 from raftchaos.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.notifiers.payloads import webhook_body
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system import threads
+from raftchaos.system.clock import SystemClock
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 

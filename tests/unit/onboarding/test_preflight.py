@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.address import format_address
 from raftchaos.config import PeerSettings
 from raftchaos.faults.runtime import capabilities
 from raftchaos.faults.runtime.capabilities import REQUIREMENTS
 from raftchaos.model.faults.catalog import FAULTS
+from raftchaos.network.address import format_address
 from raftchaos.onboarding import preflight
 from raftchaos.onboarding.dependencies import list_tcp_sockets
 from raftchaos.onboarding.preflight import Check, check_disk, check_machine

@@ -12,12 +12,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.client import Client
-from raftchaos.clock import Clock, SystemClock
 from raftchaos.errors import Conflict, HostEnvironmentError, NoQuorum, Refused
-from raftchaos.kubernetes import Json
 from raftchaos.model.api.schedules import FiringView, FreezeView, ScheduleView
 from raftchaos.model.api.tasks import Tasks
 from raftchaos.model.state.statuses import ConcurrencyPolicy
+from raftchaos.network.kubernetes import Json
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.controller import ExperimentController
 from raftchaos.operator.informer import ExperimentInformer
@@ -26,6 +25,7 @@ from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER, TASK_ANNOTATION, ExperimentResource
 from raftchaos.operator.schedules import ScheduleReconciler
+from raftchaos.system.clock import Clock, SystemClock
 from tests.support.waiting import until
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"

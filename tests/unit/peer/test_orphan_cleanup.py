@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
-from raftchaos.kubernetes import NODE_LABEL
 from raftchaos.model.state.nodes import Node, NodeStatus
+from raftchaos.network.kubernetes import NODE_LABEL
 from raftchaos.peer import orphan_cleanup
 from tests.support.waiting import until
 

@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.agent.data_directory import DataDirectory, StoredIdentity
-from raftchaos.clock import SystemClock
 from raftchaos.config import peer_settings
 from raftchaos.consensus.config import ReplicaConfig
 from raftchaos.consensus.entries import VOTER_CHANGE, MemberChange
@@ -19,6 +18,7 @@ from raftchaos.errors import HostEnvironmentError
 from raftchaos.model.state.nodes import Node
 from raftchaos.peer.membership import PeerReplica, is_admitted, open_replica
 from raftchaos.subprocesses.ports import free_port
+from raftchaos.system.clock import SystemClock
 from tests.support.consensus.virtual_cluster import append_entries
 from tests.support.waiting import until
 

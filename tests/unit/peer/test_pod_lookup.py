@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from raftchaos.errors import Refused
-from raftchaos.kubernetes import NODE_LABEL, Kubernetes
 from raftchaos.model.kubelet_probes import GRPC_HEALTH_PATH, KubeletProbe
 from raftchaos.model.loader import parse_submission
 from raftchaos.model.state.nodes import Node
 from raftchaos.model.state.resolved import PodRule, ResolvedOrchestration
+from raftchaos.network.kubernetes import NODE_LABEL, Kubernetes
 from raftchaos.peer.pod_lookup import CONSENT_ANNOTATION, choose_pods, resolve_pods
 
 PEERS = {"worker-1": "node-1", "worker-2": "node-2"}

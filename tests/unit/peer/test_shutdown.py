@@ -15,10 +15,10 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.agent.data_directory import DataDirectory
-from raftchaos.clock import SystemClock
 from raftchaos.errors import Conflict, HostEnvironmentError
 from raftchaos.model.state.nodes import Node
 from raftchaos.peer.shutdown import ShutdownMonitor
+from raftchaos.system.clock import SystemClock
 
 _HANGING_PEER_SCRIPT = """
 import asyncio, os, signal, time

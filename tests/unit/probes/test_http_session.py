@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from raftchaos.clock import SystemClock
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.probes.http import HttpParameters
 from raftchaos.model.schema.validator import parse_model_or_raise
@@ -40,6 +39,7 @@ from raftchaos.probes.load_generator import LoadGenerator, RequestResult
 from raftchaos.probes.load_runner import LoadRunner
 from raftchaos.probes.runner import create_prober, run_probe_once
 from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
+from raftchaos.system.clock import SystemClock
 from tests.support.ledgers import anomaly_ranges, write_and_verify
 from tests.support.services.login_application import FORM_LOGIN, TOKEN_LOGIN, LoginApplication, login_application
 from tests.support.waiting import until

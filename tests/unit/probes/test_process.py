@@ -15,7 +15,6 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.model.load_parameters import LoadParameters
 from raftchaos.model.state.probe_failures import FileUnreadable, HelperFailed, SecretUnavailable
@@ -23,6 +22,7 @@ from raftchaos.model.state.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.ipc import ProbeResult
 from raftchaos.probes.supervisor import LoadProcess, ProbeProcess
+from raftchaos.system.clock import SystemClock
 from tests.support.services.https_services import https_server
 from tests.support.waiting import until
 

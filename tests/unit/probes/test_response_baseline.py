@@ -13,7 +13,6 @@ from aiohttp.test_utils import RawTestServer
 from multidict import CIMultiDict
 
 from raftchaos import limits
-from raftchaos.http_client import http_session
 from raftchaos.model.http_requests import BodyExpected, ResponseExpected
 from raftchaos.model.state import response_shapes
 from raftchaos.model.state.probe_failures import (
@@ -26,6 +25,7 @@ from raftchaos.model.state.probe_failures import (
     UnexpectedStatus,
 )
 from raftchaos.model.state.response_shapes import BodyShape, ResponseBaseline, ResponseShape, TaskBaselines
+from raftchaos.network.http_client import http_session
 from raftchaos.probes.base import ProbeUnavailableError
 from raftchaos.probes.http.response_checks import ResponseChecker
 from raftchaos.probes.http.response_shape import shape_of

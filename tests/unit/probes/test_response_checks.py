@@ -11,7 +11,6 @@ import pytest
 from multidict import CIMultiDict
 
 from raftchaos import limits
-from raftchaos.address import is_link_local
 from raftchaos.model.http_requests import BodyExpected
 from raftchaos.model.probes.base import TextExpected
 from raftchaos.model.probes.http import HttpExpected
@@ -42,6 +41,7 @@ from raftchaos.model.state.probe_failures import (
     UnsupportedResultType,
     excerpt,
 )
+from raftchaos.network.address import is_link_local
 from raftchaos.probes.access import DirectAccess
 from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError, call_with_cpu_limit, check_text
 from raftchaos.probes.http.prober import number_at

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos import syscalls
 from raftchaos.probes.base import ProbePolicy
 from raftchaos.probes.unprivileged_ops import AddressBlockedError, read_ca_certificates, read_public_file, start_connect
 from raftchaos.subprocesses import spawn
+from raftchaos.system import syscalls
 from tests.support.tls.server_certificates import write_certificate
 
 EXCHANGE = 2  # RENAME_EXCHANGE

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.components import ProxyControl
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import RaftchaosError
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_data_plane import FakeDataPlane
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, listener
 

@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.errors import FaultRefused, HostEnvironmentError, ProxyUnavailable, Refused
 from raftchaos.faults.journal.plan import UndoPass
@@ -27,6 +26,7 @@ from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.faults import FAULTS
 from raftchaos.records.record import to_plain
 from raftchaos.records.wire import encode
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, listener, revert
 from tests.support.waiting import until
 

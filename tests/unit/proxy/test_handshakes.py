@@ -19,11 +19,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from raftchaos import limits
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.identity.mitm_ca import ensure_host_certificates
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.proxy.tls.pinning import PinningDetector
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy_loop import run_in_proxy_loop
 from tests.support.services.https_services import HostEchoService
 from tests.support.tls.server_certificates import write_certificate

@@ -13,9 +13,9 @@ import uvloop
 
 from raftchaos import limits
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import echo
 from tests.support.tls.server_certificates import write_certificate
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.errors import ProxyUnavailable
 from raftchaos.proxy.control.client import ProxyClient
 from raftchaos.proxy.control.supervisor import ProxyProcessHandle, ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time, connected, read_response, request, revert
 from tests.support.waiting import until
 

@@ -10,9 +10,9 @@ import sys
 from pathlib import Path
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.proxy.control.reaper_watchdog import is_reaper_running
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import ProxyProcessDriver, boot_time
 
 

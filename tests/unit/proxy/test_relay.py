@@ -14,7 +14,6 @@ import pytest
 
 from raftchaos import limits
 from raftchaos.agent.proxy_config import listen_on
-from raftchaos.clock import SystemClock
 from raftchaos.console.sessions import is_same_user
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
@@ -22,6 +21,7 @@ from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.connection import ProxyConnection
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.subprocesses.spawn import new_event_loop
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.process_driver import echo
 from tests.support.waiting import finish_closing_after, until
 

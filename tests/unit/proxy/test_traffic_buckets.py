@@ -7,7 +7,6 @@ import signal
 import pytest
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.stats.call_log import MAX_SLOTS
 from raftchaos.core.stats.histogram import RELATIVE_ERROR
 from raftchaos.core.stats.traffic_bucket import BucketTimings, TrafficBucket
@@ -18,6 +17,7 @@ from raftchaos.proxy.runtime.fast_path import MAX_FAST_PATH_BYTES
 from raftchaos.proxy.stats.aggregator import TrafficAggregator
 from raftchaos.proxy.stats.calls import CallCounter, CallDetector, take_call_log
 from raftchaos.proxy.stats.counters import endpoint_of
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, close_writer, read_response
 from tests.support.waiting import until

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 from raftchaos import limits
-from raftchaos.clock import SystemClock
 from raftchaos.core.ports.proxy_spec import ProxySpec
 from raftchaos.model.state.coverage import MissCause, miss_cause
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 from raftchaos.proxy.protocols.http1.framing import UNPARSED_OTHER_COUNTER
 from raftchaos.proxy.protocols.http1.parser import AmbiguousLengthError, AmbiguousLineEndingError, HeadTooLongError
+from raftchaos.system.clock import SystemClock
 from tests.support.proxy.engine_driver import EngineDriver, fault
 from tests.support.proxy.process_driver import ProxyProcessDriver, listener
 

@@ -20,12 +20,12 @@ from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_pro
 from raftchaos.core.ports.scan import ScanCommand
 from raftchaos.core.scan.knowledge import Knowledge
 from raftchaos.core.scan.settings import ScanSettings
-from raftchaos.http_client import http_session
 from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
 from raftchaos.model.scan.progress import TrialStarted
 from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, ScanResult
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.network.http_client import http_session
 from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan import health, learner, runner, sends, tracer, trial_runner

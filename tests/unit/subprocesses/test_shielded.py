@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from raftchaos.threads import shielded
+from raftchaos.system.threads import shielded
 
 
 async def test_a_failure_after_the_waiter_is_cancelled_logs_no_traceback() -> None:

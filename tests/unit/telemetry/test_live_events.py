@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from raftchaos import logs
 from raftchaos.core.fsm.state import ClusterState
 from raftchaos.core.stats.counters import Meter
 from raftchaos.model.state.events import Event, EventType
+from raftchaos.system import logs
 from raftchaos.telemetry.live_events import LiveEvents
 
 BY = {"name": "ops", "role": "operator", "address": "10.0.0.7", "authMethod": "token:abc"}

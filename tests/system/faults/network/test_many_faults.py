@@ -20,7 +20,7 @@ from raftchaos.faults.network.netlink import NetlinkMessage
 from raftchaos.faults.network.netns import CommandError
 from raftchaos.faults.network.nftables import install_rules
 from raftchaos.faults.network.ruleset import PacketMatch, RuleSpec, drop_action
-from raftchaos.threads import Batcher
+from raftchaos.system.threads import Batcher
 from tests.support.host.network_namespaces import PORT, TwoHosts
 from tests.support.host.network_observations import SERVER_IPV4, FaultFactory, measure_network
 

@@ -24,7 +24,6 @@ import pytest
 from click.testing import CliRunner
 
 from raftchaos.cli.commands import proxy as command
-from raftchaos.clock import SystemClock
 from raftchaos.errors import Refused
 from raftchaos.faults import build_fault
 from raftchaos.faults.base import Host, NodeContext
@@ -34,6 +33,7 @@ from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.model.state.resolved import Pod
 from raftchaos.proxy.control.supervisor import ProxySupervisor
+from raftchaos.system.clock import SystemClock
 from tests.support.host.fault_driver import FaultDriver
 from tests.support.host.network_namespaces import TwoHosts
 from tests.support.processes.cluster_driver import wait_until

@@ -16,10 +16,10 @@ from raftchaos.api.toxiproxy.metrics import render_metrics
 from raftchaos.api.toxiproxy.toxics import DISABLING_FAULTS
 from raftchaos.core.ports.api_backend import ProxyRecord
 from raftchaos.errors import Conflict, ProxyUnavailable
-from raftchaos.http_client import http_session
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.schema.names import is_proxy_name
+from raftchaos.network.http_client import http_session
 from raftchaos.peer.toxiproxy_backend import PeerToxiproxyBackend
 from tests.support.tls.server_certificates import write_certificate
 from tests.support.toxiproxy_api import UPSTREAM_ADDRESS, ToxiproxyApiDriver

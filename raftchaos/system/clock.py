@@ -11,7 +11,7 @@ import time
 from functools import partial
 from typing import Protocol
 
-from raftchaos import portability
+from raftchaos.system import portability
 
 
 class Clock(Protocol):

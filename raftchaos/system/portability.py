@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
-from raftchaos import syscalls
+from raftchaos.system import syscalls
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop, BaseTransport

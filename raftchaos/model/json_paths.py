@@ -10,7 +10,7 @@ from typing import Any, Final
 from jsonpath import JSONPathEnvironment, JSONPathError
 from jsonpath.function_extensions import ExpressionType, FilterFunction
 
-from raftchaos.safe_regex import search, validate_regex
+from raftchaos.model.safe_regex import search, validate_regex
 
 
 class _RegexFunction(FilterFunction):
@@ -19,7 +19,7 @@ class _RegexFunction(FilterFunction):
     They replace the versions in the `jsonpath` library, whose backtracking engine can take exponential time.
     """
 
-    arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]  # noqa: RUF012 - the base class declares it this way
+    arg_types = [ExpressionType.VALUE, ExpressionType.VALUE]
     return_type = ExpressionType.LOGICAL
 
     def __init__(self, *, full_match: bool) -> None:

@@ -13,8 +13,8 @@ from http import HTTPStatus
 from typing import Final, Self
 from urllib.parse import unquote, urlsplit
 
-from raftchaos.address import HTTP_PREFIX, format_address, is_host, is_loopback
 from raftchaos.errors import UsageError
+from raftchaos.network.address import HTTP_PREFIX, format_address, is_host, is_loopback
 
 HEAD_END: Final = b"\r\n\r\n"
 MAX_HEAD_BYTES: Final = 16 * 1024

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
-from raftchaos import portability
+from raftchaos.system import portability
 
 Listener = tuple[str, int]
 """The IP address and port of a listening socket. A wildcard address stands for all addresses of this machine."""

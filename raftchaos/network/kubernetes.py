@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode, urlsplit
 
 from raftchaos._version import VERSION
-from raftchaos.blocking_http import HttpEndpoint, fetch
 from raftchaos.errors import ApiServerFailed, UsageError
+from raftchaos.network.blocking_http import HttpEndpoint, fetch
 
 if TYPE_CHECKING:
     from raftchaos.model.state.impersonation import Impersonation
