@@ -734,7 +734,7 @@ MUTANTS = (
     # ---- HTTP clients
     Mutant(
         "a request is sent only once",
-        "http_client:http_session",
+        "network.http_client:http_session",
         "_prevent_retry",
         "unit/client/test_http_client.py",
         "return aiohttp.ClientSession(base_url, **options)",
@@ -761,7 +761,12 @@ MUTANTS = (
         "unit/core/test_audit.py",
         "True",
     ),
-    Mutant("a steady load does not fill the log", "logs:TaskLogRateLimiter.allow", "_tokens", "unit/cli/test_logs.py"),
+    Mutant(
+        "a steady load does not fill the log",
+        "system.logs:TaskLogRateLimiter.allow",
+        "_tokens",
+        "unit/cli/test_logs.py",
+    ),
     Mutant(
         "an undo journal that others can write is refused",
         "faults.journal.store:UndoJournal.__init__",
