@@ -31,6 +31,9 @@ _SHORT_VERB: Final = re.compile(
     r"(?:e?s|up|all|many|db|database|data|index|history|(?:cache|table|user|log|job|queue|session|cart)s?)?\b"
 )
 """Verbs that are also part of harmless words, such as `dropdown`, `preset` or `skill`."""
+_IRREVERSIBLE_RECORDS: Final = re.compile(r"\brefunds\b")
+"""Collections that are harmless to read, but in which a new entry cannot be taken back."""
+_READ_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 _FIELD_FORMATS: Final = (
     re.compile(r'"([^"]*)"\s*:\s*(?:\[\s*)?(?:"([^"]*)")?'),
     re.compile(r"(?:^|&)([\w.\[\]-]+)=([^&]*)"),
@@ -55,6 +58,8 @@ def names_destructive_action(*texts: str) -> bool:
 
 def appears_destructive(method: str, path: str, headers: Mapping[str, object], body: str | None) -> bool:
     """Return whether a request names a destructive action. `path` includes the query."""
+    if method.upper() not in _READ_METHODS and _IRREVERSIBLE_RECORDS.search(_words(unquote(path))):
+        return True
     actions = [str(value) for name, value in headers.items() if name.lower() in _ACTION_HEADERS]
     return names_destructive_action(method, unquote(path), *actions, *_actions_in_body(body or ""))
 

@@ -170,6 +170,9 @@ def test_a_path_parameter_gets_a_value_of_a_wrapped_enumeration() -> None:
         ("/flow_runs/bulk_set_state", {}),
         ("/flushdb", {}),
         ("/sign_out", {}),
+        ("/charges/1/refund", {}),
+        ("/invoices/1/void", {}),
+        ("/queues/mail/obliterate", {}),
         ("/flows", {"operationId": "wipeFlows"}),
         ("/flows", {"summary": "Permanently erases all flows"}),
         ("/flows", {"description": "Clears the table."}),
@@ -181,6 +184,12 @@ def test_a_path_parameter_gets_a_value_of_a_wrapped_enumeration() -> None:
 def test_an_operation_that_appears_destructive_is_not_sent(method: str, path: str, definition: dict[str, Any]) -> None:
     derived = derive({path: {method: definition}})
     assert derived.requests == []
+    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.NOT_REPEATABLE]
+
+
+def test_refunds_are_listed_but_not_created() -> None:
+    derived = derive({"/v1/refunds": {"get": {}, "post": {}}})
+    assert [request.steps[0].method for request in derived.requests] == ["GET"]
     assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.NOT_REPEATABLE]
 
 
