@@ -98,7 +98,7 @@ HALTS: Final = Format("halts", 1, "move the file away, which discards any halts 
 PROXIES: Final = Format("proxies", 2, "move the file away and add the proxies again")
 CLUSTER_SERVERS: Final = Format("cluster-servers", 1, "move the file away; the servers then get new proxy ports")
 """The servers of a proxied cluster, in the order of the proxy ports that were assigned to them."""
-TASK_REPORT: Final = Format("task-report", 7, "move the folder away; old reports then lack this node's observations")
+TASK_REPORT: Final = Format("task-report", 8, "move the folder away; old reports then lack this node's observations")
 RECORDING: Final = Format("recording", 1, "move the file away to start a new recording")
 """The metrics that this peer has recorded."""
 UNDO_JOURNAL: Final = Format("undo", 1, "revert its faults with that build and then move the file away")

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import signal
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
+
+import psutil
 
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.capture.unavailable import CaptureUnavailable
@@ -159,10 +162,30 @@ class LoggedCommand:
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
 
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Suspend the command and its descendants within a block, except for those that belong to another user."""
+        supervisor_pid = None if self._process is None else self._process.supervisor_pid
+        processes = []
+        if supervisor_pid is not None:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                processes = psutil.Process(supervisor_pid).children(recursive=True)
+        try:
+            _signal_all(processes, signal.SIGSTOP)
+            yield
+        finally:
+            _signal_all(processes, signal.SIGCONT)
+
     async def kill(self) -> None:
         """End the command and its descendants with SIGKILL."""
         if self._process is not None:
             await self._process.stop(grace_seconds=0)
+
+
+def _signal_all(processes: Sequence[psutil.Process], number: signal.Signals) -> None:
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+            process.send_signal(number)
 
 
 class ScannedCommand(LoggedCommand):

@@ -4,12 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.core.scan import worker_trials
-from raftchaos.core.scan.worker_trials import MAX_BACKLOG, MIN_BUSY_BACKLOG, RESET_COUNT, RESTART_SECONDS, WorkerSpeed
+from raftchaos.core.scan.worker_trials import (
+    MAX_BACKLOG,
+    MIN_BACKLOG,
+    MIN_BUSY_BACKLOG,
+    RESET_COUNT,
+    RESTART_SECONDS,
+    JobPhase,
+    WorkerSpeed,
+)
 from raftchaos.model.scan.calls import CallKind
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.scan.workers import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
@@ -39,8 +48,8 @@ _TEST_JOBS: Final = 3
 """The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
 _KILL_COUNT: Final = 2
-"""A single kill may fall between two jobs, when the worker holds none."""
-_POLLS_PER_JOB: Final = 10
+_MAX_FREEZES: Final = 100
+"""How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
 
 
 class Recovery(NamedTuple):
@@ -65,13 +74,14 @@ class WorkerTrialRunner:
         self._throttle_seconds = 0.0
         self._throttles: list[TrialFault] = []
         self._first_number = 1  # That of the current trial's first job.
+        self._may_have_missed_jobs = False
 
     async def prepare(self, trial: WorkerTrial) -> bool:
         """Make the worker busy or idle, as the trial demands. Return False if it turns out to do no jobs."""
         worker = self._worker
         self._first_number = worker.next_number
         self._tracer.forget()
-        if trial.is_idle:
+        if not trial.needs_backlog:
             await worker.enqueue(1)
             is_working = await worker.wait_until(lambda: not worker.open_count(self._first_number))
             await self._tracer.watch(_JOB_INTERVAL_SECONDS)  # The job is acknowledged after it is done.
@@ -104,6 +114,7 @@ class WorkerTrialRunner:
             UsageError, FaultRefused: The peer cannot inject the fault.
         """
         backlog = self._worker.open_count(self._first_number)
+        self._may_have_missed_jobs = trial.fault in (WorkerFault.KILL, WorkerFault.LOST_REPLY)
         faults = worker_trials.trial_faults(trial, self._protocols.get(trial.dependency, ""))
         if trial.fault is WorkerFault.HALF_OPEN:
             # Reverting the fault resets the connections, which would free a worker that waits forever.
@@ -119,6 +130,7 @@ class WorkerTrialRunner:
         return WorkerTrialResult(
             trial=trial,
             injections=injections,
+            may_have_missed_jobs=self._may_have_missed_jobs,
             backlog=backlog,
             enqueued=summary.accepted,
             not_done=summary.not_done.count,
@@ -134,9 +146,12 @@ class WorkerTrialRunner:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
             case WorkerFault.KILL:
-                return await self._interrupt_while_working([self._kill_during_job] * _KILL_COUNT)
+                kill = partial(self._kill_during_job, await self._observe_job_phase())
+                return await self._interrupt_while_working([kill] * _KILL_COUNT)
             case WorkerFault.LOST_REPLY:
-                return await self._lose_replies(trial)
+                return await self._interrupt_while_working(
+                    [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
+                )
             case WorkerFault.RESETS if trial.call:
                 return await self._reset_at_deliveries(faults)
             case WorkerFault.RESETS:
@@ -173,7 +188,7 @@ class WorkerTrialRunner:
         await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
 
     async def _interrupt_while_working(self, interruptions: Sequence[Callable[[], Awaitable[int]]]) -> int:
-        """Carry out the interruptions, each once the worker is busy with a new backlog. Return how many took effect."""
+        """Carry out the interruptions, and make the worker busy between them. Return how many took effect."""
         effect_count = await interruptions[0]()
         for interrupt in interruptions[1:]:
             if not await self._enqueue_backlog(self._speed.backlog):
@@ -189,23 +204,65 @@ class WorkerTrialRunner:
         await self._hold_faults(seconds)
         return self._count_effects([*shutdown, *refusal])
 
-    async def _kill_during_job(self) -> int:
-        await self._wait_for_middle_of_job()
-        await self._worker.command.kill()
+    async def _observe_job_phase(self) -> JobPhase | None:
+        """Watch the calls of the worker while it does one backlog, and has further jobs waiting."""
+        worker = self._worker
+        waiting_count = worker.open_count(self._first_number)
+        await worker.enqueue(self._speed.backlog)
+        started_at = tracing.now()
+        await worker.wait_until(lambda: worker.open_count(self._first_number) <= waiting_count)
+        calls = self._tracer.calls_since(started_at)
+        return worker_trials.find_job_phase(calls, is_throttled=self._throttle_seconds > 0)
+
+    async def _kill_during_job(self, phase: JobPhase | None) -> int:
+        """Kill the worker, and start it again. Even a kill that may have missed the jobs can reveal a weakness."""
+        if phase is not None and await self._kill_in_phase(phase):
+            self._may_have_missed_jobs = False
+        else:
+            await self._worker.command.kill()
         await self._worker.start_again()
         return 1
 
-    async def _wait_for_middle_of_job(self) -> None:
-        """Wait until a worker that does one job at a time is most likely running one, rather than fetching it."""
+    async def _kill_in_phase(self, phase: JobPhase) -> bool:
+        """Freeze the worker at random moments, and kill it once it is in a phase. Return whether it died there."""
         worker = self._worker
-        interval_seconds = 1 / self._speed.jobs_per_second
-        end = now() + 2 * interval_seconds
-        await worker.jobs.refresh()
-        done_count = worker.done_count(self._first_number)
-        while now() < end and worker.done_count(self._first_number) == done_count:
-            await asyncio.sleep(interval_seconds / _POLLS_PER_JOB)
+        first_number = worker.next_number
+        for _ in range(_MAX_FREEZES):
             await worker.jobs.refresh()
-        await self._tracer.watch(interval_seconds / 2)
+            # Only new jobs are sure to keep the worker busy, since an earlier kill may have stranded the others.
+            await worker.enqueue(self._speed.backlog - worker.open_count(first_number))
+            await asyncio.sleep(random.uniform(0, 1 / self._speed.jobs_per_second))
+            with worker.command.frozen():
+                frozen_at = tracing.now()
+                await self._tracer.refresh()
+                if phase.includes(frozen_at, self._tracer.calls_since(0.0)):
+                    await worker.command.kill()
+                    await self._tracer.refresh()  # A call may have been on its way to the proxy.
+                    return phase.includes(frozen_at, self._tracer.calls_since(0.0))
+        return False
+
+    async def _lose_first_replies(self, trial: WorkerTrial) -> int:
+        """Lose all replies from the moment at which jobs wait for the idle worker, and return how many those were.
+
+        The worker has nothing to acknowledge, and no error makes it back off. So if a call of this name fetches jobs,
+        that call is among those that lose their reply, whatever else has the same name.
+        """
+        worker = self._worker
+        timeout = self._speed.backlog_seconds
+        with worker.command.frozen():
+            for _ in range(MIN_BACKLOG):
+                if await worker.jobs.submit(timeout) is not None:
+                    return 0  # The producer may depend on the worker's process.
+            (fault,) = await self._inject([worker_trials.withheld_replies(trial)])
+
+        def are_jobs_done() -> bool:
+            return not worker.open_count(self._first_number)
+
+        if await worker.wait_until(lambda: are_jobs_done() or self._tracer.has_affected_traffic(fault)):
+            self._may_have_missed_jobs = False
+            await worker.wait_until(are_jobs_done, timeout)  # The first call may have polled another queue.
+        await self._tracer.revert([fault])
+        return len(self._tracer.calls_affected_by(fault))
 
     async def _lose_replies(self, trial: WorkerTrial) -> int:
         """Lose single replies, and let the worker finish a job between two of them.

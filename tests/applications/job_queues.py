@@ -86,7 +86,8 @@ class Case:
 
 CASES = (
     Case("rq", ("lost-reply BLMOVE", "kill"), tuned_recovery_seconds=120),
-    Case("dramatiq", ("pause while idle", "lost-reply EVALSHA", "kill")),
+    Case("dramatiq", ("pause while idle", "kill")),
+    Case("dramatiq", ("lost-reply EVALSHA",), has_fix=False),
     Case("celery", ("restart", "kill")),
     Case("celery", ("lost-reply BRPOP",), has_fix=False),
     Case("bullmq", ("lost-reply EVALSHA",)),
@@ -203,7 +204,7 @@ def check(case: Case, *, is_tuned: bool) -> bool:
     worker = outcome.report.result.worker
     assert worker is not None, "the scan is that of a worker"
     if is_tuned and case.has_fix:
-        is_expected = outcome.report.verdict is Verdict.PASSED
+        is_expected = outcome.report.verdict is Verdict.PASSED and not outcome.report.result.not_reached
     else:
         is_expected = {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
     reported = reported_counts(worker)

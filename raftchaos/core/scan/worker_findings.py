@@ -67,6 +67,8 @@ def judge_trials(
     inconclusive_because = next((reason for reason in _INCONCLUSIVE_REASONS if reason in reasons), None)
     if inconclusive_because is None and not _has_tested_anything(results, refused):
         inconclusive_because = NotReachedReason.NO_EFFECT
+    if inconclusive_because is None and not passed and NotReachedReason.JOB_NOT_HIT in reasons:
+        inconclusive_because = NotReachedReason.JOB_NOT_HIT
     return WorkerConclusions(tuple(findings), tuple(passed), tuple(unreached), inconclusive_because)
 
 
@@ -88,10 +90,10 @@ def _why_not_reached(result: WorkerTrialResult) -> NotReachedReason | None:
         return None
     if trial.fault is WorkerFault.RESETS and result.injections < RESET_COUNT:
         return NotReachedReason.TOO_FEW_RESETS
-    # A lost reply waits for its call, so it meets a working worker even without a backlog.
-    needs_backlog = not trial.is_idle and trial.fault is not WorkerFault.LOST_REPLY
-    if needs_backlog and result.backlog < MIN_BUSY_BACKLOG:
+    if trial.needs_backlog and result.backlog < MIN_BUSY_BACKLOG:
         return NotReachedReason.NO_BACKLOG
+    if result.may_have_missed_jobs:
+        return NotReachedReason.JOB_NOT_HIT
     return None
 
 

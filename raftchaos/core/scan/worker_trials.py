@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import bisect
+import itertools
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
@@ -30,8 +32,10 @@ MIN_BUSY_BACKLOG: Final = 2
 _BACKLOG_SECONDS: Final = 1.5
 _BACKLOG_LATENCIES: Final = 3
 """A backlog lasts this many times as long as a single job, so that jobs wait even if the worker runs many at once."""
+_MID_JOB_SHARES: Final = (0.1, 0.6)
+"""The part of a job's usual time in which the worker has read the last reply, and is not about to finish."""
 _MAX_LOST_REPLY_CALLS: Final = 10
-"""The number of distinct calls to one dependency that lose a reply. Each takes about three seconds."""
+"""The number of distinct calls to one dependency that lose a reply. Each takes about five seconds."""
 _LOST_REPLY_ORDER: Final = (
     CallKind.BLOCKING,
     CallKind.UNKNOWN,
@@ -83,6 +87,63 @@ class WorkerSpeed:
     def backlog(self) -> int:
         """The number of jobs to enqueue before a fault."""
         return min(MAX_BACKLOG, max(MIN_BACKLOG, math.ceil(self.jobs_per_second * self.backlog_seconds)))
+
+
+class CallEvent(NamedTuple):
+    """The start or the end of a kind of call."""
+
+    dependency: str
+    name: str
+    committed_statement: str
+    is_end: bool
+
+
+@dataclass(frozen=True)
+class JobPhase:
+    """The gap in a busy worker's cycle of calls in which it runs a job, such as that between a fetch and an ack."""
+
+    begins_with: CallEvent
+    usual_seconds: float
+
+    def includes(self, frozen_at: float, calls: Sequence[Call]) -> bool:
+        """Return whether the calls show that a worker was well within this phase when it was frozen, and still is."""
+        if not calls or any(call.started_at > frozen_at for call in calls):
+            return False
+        time, event = max(entry for entry in _timeline(calls) if entry[0] <= frozen_at)
+        earliest, latest = (share * self.usual_seconds for share in _MID_JOB_SHARES)
+        return event == self.begins_with and earliest <= frozen_at - time <= latest
+
+
+def find_job_phase(calls: Sequence[Call], *, is_throttled: bool) -> JobPhase | None:
+    """Return the recurring gap in which a worker with a backlog spends the most time, or None if none recurs.
+
+    Args:
+        is_throttled: Whether the scan has delayed the replies, so that waiting for one is no sign of a job.
+    """
+    gaps: defaultdict[CallEvent, list[float]] = defaultdict(list)
+    for (time, event), (next_time, _) in itertools.pairwise(_timeline(calls)):
+        if event.is_end or not is_throttled:
+            gaps[event].append(next_time - time)
+    # The longest gap of each kind is left out, because a busy machine can stall the worker anywhere.
+    recurring = {event: sorted(seconds)[:-1] for event, seconds in gaps.items() if len(seconds) > 1}
+    if not recurring:
+        return None
+    event = max(recurring, key=lambda event: sum(recurring[event]))
+    return JobPhase(event, _time_weighted_median(recurring[event]))
+
+
+def _time_weighted_median(sorted_seconds: Sequence[float]) -> float:
+    totals = list(itertools.accumulate(sorted_seconds))
+    return sorted_seconds[bisect.bisect_left(totals, totals[-1] / 2)]
+
+
+def _timeline(calls: Iterable[Call]) -> list[tuple[float, CallEvent]]:
+    return sorted(
+        (time, CallEvent(call.proxy, call.name, _committed_statement(call), is_end))
+        for call in calls
+        for time, is_end in ((call.started_at, False), (call.ended_at, True))
+        if time is not None
+    )
 
 
 class WorkerSchedule(NamedTuple):
@@ -202,10 +263,16 @@ def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
 
 def lost_reply(trial: WorkerTrial, number: int) -> TrialFault:
     """Return the fault that loses the reply to one of a trial's calls. The next such call has the number 1."""
-    predecessor = {"after": trial.after} if trial.after else {}
-    return _fault(
-        trial.dependency, "lose_reply", call={"name": trial.call, "number": number, "count": 1, **predecessor}
-    )
+    return _fault(trial.dependency, "lose_reply", call={**_call_selection(trial), "number": number, "count": 1})
+
+
+def withheld_replies(trial: WorkerTrial) -> TrialFault:
+    """Return the fault that loses the replies to all of a trial's calls. The worker sees no error until the revert."""
+    return _fault(trial.dependency, "lose_reply", call=_call_selection(trial), ending="silent")
+
+
+def _call_selection(trial: WorkerTrial) -> dict[str, str]:
+    return {"name": trial.call, "after": trial.after} if trial.after else {"name": trial.call}
 
 
 def shutdown(dependency: str) -> TrialFault:

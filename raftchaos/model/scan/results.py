@@ -273,6 +273,8 @@ class NotReachedReason(StrEnum):
     """The fault met none of the worker's calls or connections."""
     NO_BACKLOG = "no_backlog"
     """The worker did the jobs as fast as they were enqueued, so it was not busy when the fault began."""
+    JOB_NOT_HIT = "job_not_hit"
+    """The scan could not confirm that a kill or a lost reply met a job."""
     TOO_FEW_RESETS = "too_few_resets"
     """The worker reconnected too slowly for all resets to fit into the trial."""
     FAILS_WITHOUT_FAULT = "fails_without_fault"

@@ -39,9 +39,14 @@ class WorkerTrial(Record, frozen=True):
     call: Text = ""
     """The name of the call at which the fault strikes, or an empty string if it affects whole connections."""
     is_idle: bool = False
-    """Whether the worker waits for jobs when the fault begins. Otherwise it has a backlog."""
+    """Whether the worker waits for jobs when the fault begins."""
     after: Text = ""
     """The name of the call that precedes `call` on its connection, or an empty string if any may."""
+
+    @property
+    def needs_backlog(self) -> bool:
+        """Whether the worker must be busy when the trial begins. A trial of lost replies makes it busy later."""
+        return not self.is_idle and self.fault is not WorkerFault.LOST_REPLY
 
     @property
     def call_label(self) -> str:
@@ -76,6 +81,8 @@ class WorkerTrialResult(Record, frozen=True, kw_only=True):
     trial: WorkerTrial
     injections: Count
     """How often the fault took effect, such as the number of lost replies."""
+    may_have_missed_jobs: bool = False
+    """Whether the fault has to strike at a certain point of a job, and the scan could not confirm that it did."""
     backlog: Count
     """The number of jobs that were waiting or running when the fault began."""
     enqueued: Count

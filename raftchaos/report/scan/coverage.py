@@ -51,6 +51,8 @@ _NOT_REACHED_REASONS: Final = {
     NotReachedReason.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
     NotReachedReason.NO_EFFECT: "the worker made no call that the fault affects",
     NotReachedReason.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",
+    NotReachedReason.JOB_NOT_HIT: "the fault may have fallen between jobs. Let each job sleep for 50 ms, and use a "
+    "producer that works without the worker",
     NotReachedReason.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
     NotReachedReason.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
     NotReachedReason.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",

@@ -23,6 +23,7 @@ _EARLY_ENDINGS: Final = {
     NotReachedReason.SERVICE_DOWN: "ended early, because the service was down",
     NotReachedReason.NO_EFFECT: "could not make any fault reach the worker's connections",
     NotReachedReason.NO_BACKLOG: "could not keep the worker busy",
+    NotReachedReason.JOB_NOT_HIT: "could not confirm that a fault met a job",
     NotReachedReason.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
     NotReachedReason.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",
 }

@@ -59,8 +59,9 @@ _LIBRARY_FIXES: Final = {
     "`broker_transport_options` from its default of an hour.",
     ("celery", ""): "In Celery, set `task_acks_late` and `task_reject_on_worker_lost`. With Redis, also lower "
     "`visibility_timeout` in `broker_transport_options`.",
-    ("dramatiq", "redis"): "In Dramatiq, raise `socket_timeout` in the broker's URL. Only the jobs of dead workers "
-    "are handed out again, as `heartbeat_timeout` and `maintenance_chance` of `RedisBroker` determine.",
+    ("dramatiq", "redis"): "In Dramatiq, a higher `socket_timeout` in the broker's URL helps against a pause. We know "
+    "no setting that helps if the reply to a fetch is lost: its jobs stay assigned to the worker for as long as that "
+    "process lives. A lower `heartbeat_timeout` and a higher `maintenance_chance` bring them back sooner after that.",
     ("dramatiq", ""): "In Dramatiq with Redis, lower `heartbeat_timeout` and raise `maintenance_chance`.",
     ("rq", "redis"): "In RQ, give jobs a `Retry`, and lower `--maintenance-interval`: only the maintenance of a "
     "worker finds such jobs.",

@@ -10,10 +10,13 @@ and now and then while it is idle. The other modes each have one weakness:
 - `exits`: it exits at the first error.
 - `stalls`: after the first error, it keeps running but takes no more jobs.
 - `no-timeout`: it waits forever on a silent connection.
+- `pops`: it deletes a job when it fetches it, and spends most of its time between jobs.
+- `pops-two-queues`: the same, and nearly all of its fetches go to a second queue, which is empty.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import sys
 import threading
@@ -30,6 +33,7 @@ _PREFETCH_COUNT = 3
 _FETCH_SECONDS = 1
 _TIMEOUT_SECONDS = 3.0
 _RECONNECT_SECONDS = 0.1
+_EMPTY_QUEUE_POLL_SECONDS = 0.002
 
 
 def connect(port: int, timeout: float | None) -> Redis:
@@ -72,11 +76,35 @@ def consume(redis: Redis, queue: str, *, strands_jobs: bool) -> None:
                 redis.lrem(running, 1, job_id)
 
 
+def pop_jobs(redis: Redis, queue: str) -> None:
+    """Do jobs until Redis fails, with chores between them that together take longer than a job."""
+    while True:
+        if job := redis.lpop(queue):
+            time.sleep(4 * _JOB_SECONDS)
+            append_line("done.log", str(job))
+        for chore in (redis.llen, redis.exists, redis.ttl, redis.type):
+            chore(queue)
+            time.sleep(2 * _JOB_SECONDS)
+
+
+def poll_empty_queue(port: int) -> None:
+    redis = connect(port, _TIMEOUT_SECONDS)
+    while True:
+        with contextlib.suppress(RedisError):
+            redis.lpop("empty")
+        time.sleep(_EMPTY_QUEUE_POLL_SECONDS)
+
+
 def work(mode: str, port: int, queue: str) -> None:
+    if mode == "pops-two-queues":
+        threading.Thread(target=poll_empty_queue, args=(port,), daemon=True).start()
     while True:
         try:
             with connect(port, None if mode == "no-timeout" else _TIMEOUT_SECONDS) as redis:
-                consume(redis, queue, strands_jobs=mode == "strands")
+                if mode.startswith("pops"):
+                    pop_jobs(redis, queue)
+                else:
+                    consume(redis, queue, strands_jobs=mode == "strands")
         except RedisError as error:
             print(error, flush=True)
             if mode == "exits":

@@ -103,6 +103,13 @@ def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
     assert 0 < restart.not_done < restart.backlog
 
 
+@pytest.mark.parametrize(("mode", "trial"), [("pops", "kill"), ("pops-two-queues", "lost-reply LPOP")])
+def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Queue, mode: str, trial: str) -> None:
+    _, (result,) = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
+    assert result.not_done > 0
+    assert not result.may_have_missed_jobs
+
+
 def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
     report, (restart,) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
     assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis:restart"]

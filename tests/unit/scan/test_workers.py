@@ -150,6 +150,7 @@ def test_duplicates_are_a_finding_only_on_request() -> None:
     [
         (trial_result(injections=0), NotReachedReason.NO_EFFECT, Verdict.PASSED),
         (trial_result(WorkerFault.RESETS, injections=RESET_COUNT - 1), NotReachedReason.TOO_FEW_RESETS, Verdict.PASSED),
+        (trial_result(WorkerFault.KILL, may_have_missed_jobs=True), NotReachedReason.JOB_NOT_HIT, Verdict.PASSED),
         (trial_result(backlog=0), NotReachedReason.NO_BACKLOG, Verdict.INCONCLUSIVE),
         (trial_result(injections=0, not_done=1), NotReachedReason.FAILS_WITHOUT_FAULT, Verdict.INCONCLUSIVE),
     ],
@@ -170,6 +171,43 @@ def test_a_kill_alone_passes_only_if_no_other_fault_was_attempted() -> None:
     assert report_of([]).verdict is Verdict.INCONCLUSIVE
     refused = [WorkerTrial(WorkerFault.RESTART, "queue")]
     assert judge_trials([kill], DEFAULTS, refused).inconclusive_because is NotReachedReason.NO_EFFECT
+
+
+def test_a_kill_that_may_have_missed_the_jobs_can_fail_but_cannot_pass() -> None:
+    assert report_of([trial_result(WorkerFault.KILL, may_have_missed_jobs=True)]).verdict is Verdict.INCONCLUSIVE
+    assert report_of([trial_result(WorkerFault.KILL, may_have_missed_jobs=True, not_done=1)]).verdict is Verdict.FAILED
+
+
+def calls_of_jobs(*start_times: float) -> list[Call]:
+    """Return a fetch and an acknowledgment of one second each for jobs of ten seconds."""
+    return [
+        msgspec.structs.replace(call(name, CallKind.WRITE), started_at=time, ended_at=time + 1)
+        for start in start_times
+        for name, time in (("LMOVE", start), ("LREM", start + 11))
+    ]
+
+
+@pytest.mark.parametrize(
+    ("frozen_at", "call_count", "is_in_job"),
+    [
+        pytest.param(0.5, 1, False, id="fetching"),
+        pytest.param(4, 1, True, id="running"),
+        pytest.param(4, 2, False, id="not really frozen"),
+        pytest.param(10.9, 1, False, id="perhaps finished"),
+        pytest.param(15, 2, False, id="acknowledged"),
+    ],
+)
+def test_the_calls_show_whether_a_worker_was_frozen_in_a_job(
+    frozen_at: float, call_count: int, is_in_job: bool
+) -> None:
+    calls_with_a_stall = calls_of_jobs(0, 13, 500, 513)
+    phase = worker_trials.find_job_phase(calls_with_a_stall, is_throttled=False)
+    assert phase is not None
+    assert phase.includes(frozen_at, calls_of_jobs(0)[:call_count]) is is_in_job
+
+
+def test_a_single_job_shows_no_phase() -> None:
+    assert worker_trials.find_job_phase(calls_of_jobs(0), is_throttled=False) is None
 
 
 def test_lost_replies_at_several_calls_share_a_finding() -> None:
