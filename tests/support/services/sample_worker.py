@@ -82,7 +82,7 @@ def pop_jobs(redis: Redis, queue: str) -> None:
         if job := redis.lpop(queue):
             time.sleep(4 * _JOB_SECONDS)
             append_line("done.log", str(job))
-        for chore in (redis.llen, redis.exists, redis.ttl, redis.type):
+        for chore in (redis.llen, redis.exists, redis.ttl, redis.pttl, redis.type, redis.touch, redis.persist):
             chore(queue)
             time.sleep(2 * _JOB_SECONDS)
 
