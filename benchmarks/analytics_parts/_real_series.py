@@ -12,6 +12,17 @@ Values = NDArray[np.float64]
 
 SEASONS = 28  # Seasons kept from a long series: four weeks of half hours, or 28 years of months.
 SHORTEST = 600  # Values kept instead for the season lengths in `_kept_length`.
+DAY = 86_400.0
+YEAR = 365.25 * DAY
+STEPS = {
+    "half seconds": 0.5,
+    "half hours": 1_800.0,
+    "close of the day": DAY,
+    "weekly": 7 * DAY,
+    "monthly": YEAR / 12,
+    "quarterly": YEAR / 4,
+    "yearly": YEAR,
+}
 
 
 @dataclass(frozen=True)
@@ -23,12 +34,37 @@ class RealSeries:
     season: int
     horizon: int
 
+    @property
+    def step(self) -> float:
+        """The time between two values, in seconds."""
+        return STEPS[self.name.rpartition(", ")[2]]
+
 
 def real_series() -> list[RealSeries]:
     """Return all series in a fixed order. Gaps are interpolated, since the other libraries reject them."""
     return [
         RealSeries(name, _fill_gaps(np.asarray(values, dtype=np.float64))[-_kept_length(season) :], season, horizon)
         for name, values, season, horizon in (*_statsmodels(), *_pmdarima())
+    ]
+
+
+def whole_statsmodels_series() -> list[RealSeries]:
+    """Return the best-known data sets of statsmodels at full length, and those that `real_series` lacks."""
+    from statsmodels import datasets
+
+    macro = datasets.macrodata.load_pandas().data
+    danish = datasets.danish_data.load_pandas().data
+    columns = [
+        ("whole co2, weekly", datasets.co2.load_pandas().data["co2"], 52, 52),
+        ("whole elnino, monthly", datasets.elnino.load_pandas().data.iloc[:, 1:].to_numpy().ravel(), 12, 12),
+        ("whole sunspots, yearly", datasets.sunspots.load_pandas().data["SUNACTIVITY"], 11, 11),
+        ("whole nile, yearly", datasets.nile.load_pandas().data["volume"], 1, 10),
+        *((f"macrodata {name}, quarterly", macro[name], 4, 8) for name in ("realdpi", "pop", "realint")),
+        *((f"danish_data {name}, quarterly", danish[name], 4, 4) for name in ("lpy", "ibo", "ide")),
+    ]
+    return [
+        RealSeries(name, _fill_gaps(np.asarray(values, dtype=np.float64)), season, horizon)
+        for name, values, season, horizon in columns
     ]
 
 

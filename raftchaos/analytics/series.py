@@ -11,6 +11,7 @@ import numpy.typing as npt
 from raftchaos.errors import UsageError
 
 Floats = npt.NDArray[np.float64]
+Mask = npt.NDArray[np.bool_]
 MAD_TO_SIGMA = 1.4826
 """The factor that converts the median absolute deviation (MAD) of normal data to its standard deviation."""
 MAX_MAGNITUDE = 1e100

@@ -3,6 +3,8 @@
 The selection follows Hyndman & Khandakar 2008. KPSS stationarity tests decide how many times to difference the series.
 The corrected Akaike information criterion (AICc) then chooses among models fitted by maximum likelihood. A short, fixed
 list of orders replaces the stepwise search of that paper.
+
+NaN marks a missing reading, which the Kalman filter skips.
 """
 
 from __future__ import annotations
@@ -17,17 +19,19 @@ from typing import Any, Final, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
+from raftchaos.analytics.forecasts.seasonality import interpolated
 from raftchaos.analytics.series import Floats
-
-MAX_READINGS: Final = 1_000
-"""Only this many of the latest readings are used. More would slow down a fit without improving the estimates."""
+from raftchaos.analytics.trends.significance import drift_test, least_squares
 
 _ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
 _MAX_DIFFERENCES: Final = 2
 _KPSS_ALPHA: Final = 0.05
+_DRIFT_ALPHA: Final = 0.005  # strict, because a false drift grows with the horizon
 _MIN_KPSS_READINGS: Final = 8  # fewer readings cannot reject stationarity at 5 %
 _READINGS_PER_PARAMETER: Final = 4  # a model with fewer readings per parameter is not tried
 _MAX_ITERATIONS: Final = 30  # if the optimizer needs more, the likelihood is nearly flat
+_GRADIENT_TOLERANCE: Final = 1e-3  # further iterations would move a coefficient far less than its standard error
+_DIFFUSE_VARIANCE: Final = 1e6  # of the initial state; a larger one causes rounding errors that mislead the optimizer
 # Above this, an inverse AR root is so close to the unit circle that the likelihood is numerically unreliable.
 _MAX_INVERSE_AR_ROOT: Final = 0.999
 _ROUNDING_ERROR: Final = 1e-12  # relative to the largest reading
@@ -43,6 +47,11 @@ class Order(NamedTuple):
     constant: bool
     """Whether the model includes a constant: the mean of the differenced series. With d = 1 this is a drift."""
 
+    @property
+    def diffuse_states(self) -> int:
+        """The number of readings that it takes to determine the level and the slope."""
+        return self.d + self.constant
+
 
 class FitError(Exception):
     """A model of one order could not be estimated."""
@@ -50,39 +59,45 @@ class FitError(Exception):
 
 @dataclass(frozen=True, eq=False)
 class Arima:
-    """The parameters of a fitted model. It holds no readings, so it can be applied to a series that has grown."""
+    """The parameters of a fitted model.
+
+    The constant is not one of them. It is part of the state, so that the Kalman filter estimates it from the readings
+    and includes its uncertainty in each forecast.
+    """
 
     order: Order
-    mean: float
-    """The mean of the differenced series."""
     ar: Floats
     ma: Floats
     sigma: float
-    """The standard deviation of the innovations; 0 if the differenced series is constant."""
+    """The standard deviation of the innovations; 0 if the readings lie on a line."""
     aicc: float
 
     def predict(self, values: Floats, horizon: int) -> tuple[Floats, Floats]:
         """Forecast the readings after `values`. Return means and standard deviations, each of shape (horizon,)."""
-        values = values[-MAX_READINGS:]
-        with _statsmodels_warnings_ignored():
-            forecast = self._filter(values).get_forecast(horizon)
-        baseline = self._baseline(values, len(values) + np.arange(horizon))
-        return baseline + self._scale * forecast.predicted_mean, self.sigma * forecast.se_mean
+        baseline, filtered = self._filter(values, horizon)
+        mean = baseline + self.sigma * filtered.forecasts[0]
+        return mean[-horizon:], self.sigma * np.sqrt(filtered.forecasts_error_cov[0, 0, -horizon:])
 
-    def predict_from(self, values: Floats, origins: npt.NDArray[np.int_], horizon: int) -> Floats:
-        """Return forecasts of shape (len(origins), horizon), where row i is based on `values[:origins[i]]` alone.
+    def predict_from(self, values: Floats, origins: npt.NDArray[np.int_], horizon: int) -> tuple[Floats, Floats]:
+        """Return means and standard deviations of shape (len(origins), horizon), each row from `values[:origin]` alone.
 
         The Kalman filter runs only once, and its states at all origins are then advanced together. The alternative,
         statsmodels' `get_prediction`, would filter the series again for every origin.
         """
-        with _statsmodels_warnings_ignored():
-            filtered = self._filter(values).filter_results
-        states = filtered.predicted_state[:, origins]
-        forecasts = np.empty((len(origins), horizon))
+        baseline, filtered = self._filter(values, horizon)
+        states = filtered.predicted_state.T[origins]
+        covariances = filtered.predicted_state_cov.T[origins]
+        transition = filtered.transition[:, :, 0]
+        innovation_covariance = filtered.selection[:, :, 0] @ filtered.selection[:, :, 0].T
+        designs = np.broadcast_to(filtered.design[0].T, (len(baseline), len(transition)))
+        means, variances = np.empty((2, len(origins), horizon))
         for step in range(horizon):
-            forecasts[:, step] = filtered.design[0, :, 0] @ states
-            states = filtered.transition[:, :, 0] @ states
-        return self._baseline(values, origins[:, None] + np.arange(horizon)) + self._scale * forecasts
+            design = designs[origins + step]
+            means[:, step] = baseline[origins + step] + self.sigma * np.sum(design * states, axis=1)
+            variances[:, step] = np.einsum("oi,oij,oj->o", design, covariances, design)
+            states = states @ transition.T
+            covariances = transition @ covariances @ transition.T + innovation_covariance
+        return means, self.sigma * np.sqrt(variances)
 
     def impulse_response(self, horizon: int) -> Floats:
         """Return the effect of a unit innovation on the next `horizon` readings (the ψ weights), starting with 1."""
@@ -93,30 +108,13 @@ class Arima:
             response = np.cumsum(response)
         return np.asarray(response, dtype=np.float64)
 
-    @property
-    def _scale(self) -> float:
-        return self.sigma or 1.0
-
-    def _baseline(self, values: Floats, positions: npt.NDArray[np.int_]) -> Floats:
-        """Return the deterministic part of the model at `positions`.
-
-        It is a constant if d = 0, and otherwise a polynomial of degree d that passes through the first reading.
-        """
-        if self.order.d == 0:
-            return np.full(positions.shape, self.mean)
-        growth = positions.astype(np.float64) ** self.order.d / math.factorial(self.order.d)
-        return np.asarray(values[0] + self.mean * growth)
-
-    def _filter(self, values: Floats) -> Any:
-        """Run the Kalman filter on standardized values.
-
-        The filter's diffuse prior assumes that the values start near 0 and that the innovations have a variance of 1.
-        """
-        from statsmodels.tsa.statespace.sarimax import SARIMAX
-
-        standardized = (values - self._baseline(values, np.arange(len(values)))) / self._scale
-        model = SARIMAX(standardized, order=(self.order.p, self.order.d, self.order.q))
-        return model.filter(np.r_[self.ar, self.ma, 1.0], cov_type="none")
+    def _filter(self, values: Floats, horizon: int) -> tuple[Floats, Any]:
+        """Run the Kalman filter up to the horizon. Return the baseline, and the results in units of `sigma` from it."""
+        values = np.r_[values, np.full(horizon, np.nan)]
+        baseline = _baseline(values, self.order)
+        with _statsmodels_warnings_ignored():
+            model = _state_space((values - baseline) / (self.sigma or 1.0), self.order, concentrate_scale=False)
+            return baseline, model.filter(np.r_[self.ar, self.ma, 1.0], return_ssm=True)
 
 
 class Selection(NamedTuple):
@@ -129,20 +127,21 @@ class Selection(NamedTuple):
 def select_arima(values: Floats) -> Selection:
     """Fit each candidate order, and select the model with the lowest AICc.
 
-    `values` has the shape (n,), and must have neither gaps nor seasonality. A model is always found, because fitting
+    `values` has the shape (n,), at least three readings, and no seasons. A model is always found, because fitting
     ARIMA(0, d, 0) needs no optimizer and cannot fail.
     """
-    values = values[-MAX_READINGS:]
-    d = differences_needed(values)
-    simplest = fit_arima(values, Order(0, d, 0, constant=d < _MAX_DIFFERENCES))
+    has_drift = _has_drift(values)
+    d = max(differences_needed(values), int(has_drift))
+    # With d = 0, the model always has a constant. With d = 2 it never has one, as that would imply a quadratic trend.
+    constant = d == 0 or (d == 1 and has_drift)
+    simplest = fit_arima(values, Order(0, d, 0, constant))
     if simplest.sigma == 0:
         return Selection(simplest, {})
-    # With d = 0, the model always has a constant. With d = 2 it never has one, as that would imply a quadratic trend.
-    constant_options = {0: (True,), 1: (False, True), 2: (False,)}[d]
+    count = int(np.isfinite(values).sum()) - d
     models = [simplest]
     failures = {}
-    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS for constant in constant_options):
-        if order == simplest.order or len(values) - d < _READINGS_PER_PARAMETER * _parameter_count(order):
+    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS):
+        if order == simplest.order or count < _READINGS_PER_PARAMETER * _parameter_count(order):
             continue
         try:
             models.append(fit_arima(values, order))
@@ -156,7 +155,7 @@ def differences_needed(values: Floats) -> int:
     from statsmodels.tsa.stattools import kpss
 
     for d in range(_MAX_DIFFERENCES):
-        differenced = np.diff(values, d)
+        differenced = np.diff(interpolated(values), d)[np.isfinite(values[d:])]
         if len(differenced) < _MIN_KPSS_READINGS or _is_constant(differenced, values):
             return d
         lags = int(3 * math.sqrt(len(differenced)) / 13)  # the formula of `ndiffs` in R's forecast package
@@ -170,48 +169,74 @@ def differences_needed(values: Floats) -> int:
 def fit_arima(values: Floats, order: Order) -> Arima:
     """Fit a model of the given order by maximizing the exact likelihood with statsmodels' `SARIMAX`.
 
-    `values` has the shape (n,), and must have no gaps.
+    `values` has the shape (n,), and at least three readings.
 
     Raises:
         FitError: The optimizer failed. This does not happen with p = q = 0.
     """
-    from statsmodels.tsa.statespace.sarimax import SARIMAX
+    is_present = np.isfinite(values)
+    for exact_order in (Order(0, 0, 0, constant=True), Order(0, 1, 0, constant=True)):
+        if _is_constant((values - _baseline(values, exact_order))[is_present], values):
+            return Arima(exact_order, np.zeros(0), np.zeros(0), sigma=0.0, aicc=-math.inf)
 
-    values = values[-MAX_READINGS:]
-    differenced = np.diff(values, order.d)
-    center = float(differenced.mean()) if order.constant else 0.0
-    if _is_constant(differenced, values):
-        exact_order = Order(0, order.d, 0, constant=True)
-        return Arima(exact_order, float(np.median(differenced)), np.zeros(0), np.zeros(0), sigma=0.0, aicc=-math.inf)
-
-    scale = float(np.sqrt(np.mean((differenced - center) ** 2)))  # the optimizer expects parameters of about 1
-    has_coefficients = order.p + order.q > 0
-    # If p = q = 0, no intercept is needed, because `center` already estimates the constant.
-    has_intercept = order.constant and has_coefficients
+    deviations = values - _baseline(values, order)
+    scale = float(np.sqrt(np.mean(np.diff(deviations[is_present]) ** 2)))  # the filter expects innovations of about 1
+    parameters = np.zeros(order.p + order.q)
     with _statsmodels_warnings_ignored():
-        model = SARIMAX(
-            (differenced - center) / scale,
-            order=(order.p, 0, order.q),
-            trend="c" if has_intercept else "n",
-            concentrate_scale=True,
-        )
+        model = _state_space(deviations / scale, order, concentrate_scale=True)
         try:
-            parameters = model.fit(maxiter=_MAX_ITERATIONS, disp=False, return_params=True) if has_coefficients else []
-            result = model.filter(parameters, cov_type="none")
+            if len(parameters):
+                parameters = model.fit(
+                    parameters, maxiter=_MAX_ITERATIONS, pgtol=_GRADIENT_TOLERANCE, disp=False, return_params=True
+                )
+            result = model.filter(parameters, return_ssm=True)
         except (ValueError, IndexError, np.linalg.LinAlgError) as error:
             raise FitError(str(error)) from error
     if not (math.isfinite(result.llf) and result.scale > 0):
         raise FitError("the likelihood is not finite")
 
-    ar = -result.polynomial_ar[1:]
-    if has_intercept and ar.sum() < 1:
-        center += scale * float(parameters[0]) / (1 - float(ar.sum()))
-    count = len(differenced)
-    log_likelihood = float(result.llf) - count * math.log(scale)
-    aicc = _aicc(log_likelihood, count, _parameter_count(order))
-    if order.p and np.abs(np.roots(result.polynomial_ar)).max() > _MAX_INVERSE_AR_ROOT:
+    ar, ma = np.split(parameters, [order.p])
+    count = int(is_present.sum()) - order.diffuse_states
+    aicc = _aicc(float(result.llf) - count * math.log(scale), count, _parameter_count(order))
+    if order.p and np.abs(np.roots(np.r_[1, -ar])).max() > _MAX_INVERSE_AR_ROOT:
         aicc = math.inf  # prevents this model from being selected
-    return Arima(order, center, ar, result.polynomial_ma[1:], scale * math.sqrt(result.scale), aicc)
+    return Arima(order, ar, ma, scale * math.sqrt(result.scale), aicc)
+
+
+def _has_drift(values: Floats) -> bool:
+    """Test whether the readings rise or fall steadily, either along a line or as a random walk."""
+    positions = np.flatnonzero(np.isfinite(values))
+    readings = values[positions]
+    if least_squares(positions.astype(np.float64), readings).p_value < _DRIFT_ALPHA:
+        return True
+    increments = np.diff(readings) / np.diff(positions)
+    return len(increments) >= _MIN_KPSS_READINGS and drift_test(increments).p_value < _DRIFT_ALPHA
+
+
+def _baseline(values: Floats, order: Order) -> Floats:
+    """Return the first reading as a constant, or the line from it to the last reading if the model can have a slope.
+
+    Subtracting it does not change the model, but keeps the state near 0, as the filter's diffuse prior assumes.
+    """
+    first, last = np.flatnonzero(np.isfinite(values))[[0, -1]]
+    slope = (values[last] - values[first]) / (last - first) if order.diffuse_states > 1 else 0.0
+    return np.asarray(values[first] + slope * (np.arange(len(values)) - first))
+
+
+def _state_space(values: Floats, order: Order, *, concentrate_scale: bool) -> Any:
+    from statsmodels.tsa.statespace.sarimax import SARIMAX
+
+    model = SARIMAX(
+        values,
+        exog=np.arange(len(values), dtype=np.float64) ** order.d if order.constant else None,
+        order=(order.p, order.d, order.q),
+        mle_regression=False,
+        concentrate_scale=concentrate_scale,
+        initial_variance=_DIFFUSE_VARIANCE,
+    )
+    # By default, the likelihood leaves out the first steps, whether or not they have readings.
+    model.loglikelihood_burn = int(np.flatnonzero(np.isfinite(values))[order.diffuse_states])
+    return model
 
 
 def _parameter_count(order: Order) -> int:
@@ -227,7 +252,7 @@ def _aicc(log_likelihood: float, readings: int, parameters: int) -> float:
 
 
 def _is_constant(differenced: Floats, values: Floats) -> bool:
-    return bool(np.ptp(differenced) <= max(_ROUNDING_ERROR * np.abs(values).max(), _SMALLEST_VARIATION))
+    return bool(np.ptp(differenced) <= max(_ROUNDING_ERROR * np.nanmax(np.abs(values)), _SMALLEST_VARIATION))
 
 
 @contextlib.contextmanager

@@ -15,8 +15,9 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.arima import MAX_READINGS, Arima, FitError, fit_arima
+from raftchaos.analytics.forecasts.arima import Arima, FitError, fit_arima
 from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS
 from raftchaos.analytics.series import Floats
 
 # With fewer scores, intervals are not widened, because the estimate would be unreliable.
@@ -31,26 +32,29 @@ it, constant training data would make every score infinite, and the intervals un
 """
 
 
-def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int) -> Floats:
+def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int, start: int) -> Floats:
     """Return the scores, |error| / predicted standard deviation, of forecasts within the last third of a series.
 
     The seasons and the coefficients are estimated again from the readings before that third. Only the model order (p,
     d, q) is taken from the fit to the whole series.
 
     Args:
-        values: The series, of shape (n,) and without gaps. The values are logarithms if the model was fitted to
+        values: The series, of shape (n,), with NaN for gaps. The values are logarithms if the model was fitted to
             logarithms. n must exceed `readings_needed(period)` for every period.
         periods: The lengths of the model's seasons, in steps.
-        arima: The model that was fitted to the whole seasonally adjusted series.
+        arima: The model that was fitted to the seasonally adjusted series.
         horizon: The number of steps to forecast from each origin.
+        start: The index of the first value that `arima` describes.
 
     Returns:
-        A flat array with up to 40 × horizon scores. It is empty if the series has no noise.
+        A flat array with up to 40 × horizon scores. It is empty if the series has no noise, or is too short.
     """
-    if arima.sigma == 0:
-        return np.zeros(0)
     count = len(values)
-    training_count = max([int(_TRAINING_SHARE * count), count - MAX_READINGS, *map(readings_needed, periods)])
+    positions = start + np.flatnonzero(np.isfinite(values[start:]))
+    training_readings = int(_TRAINING_SHARE * len(positions))
+    if arima.sigma == 0 or training_readings < MIN_READINGS:
+        return np.zeros(0)
+    training_count = max([int(positions[training_readings]), *map(readings_needed, periods)])
     adjusted = values
     if periods:
         training_components = split(values[:training_count], periods)
@@ -59,16 +63,15 @@ def backtest(values: Floats, periods: Sequence[int], arima: Arima, horizon: int)
         )
         adjusted = np.concatenate([training_components.adjusted, adjusted_test_values])
     try:
-        trained_model = fit_arima(adjusted[:training_count], arima.order)
+        trained_model = fit_arima(adjusted[start:training_count], arima.order)
     except FitError:
         trained_model = arima
 
     origins = np.unique(np.linspace(training_count, count - 1, _ORIGINS).astype(int))
     actual = np.concatenate([adjusted, np.full(horizon, np.nan)])[origins[:, None] + np.arange(horizon)]
-    errors = np.abs(actual - trained_model.predict_from(adjusted, origins, horizon))
-    _, trained_deviation = trained_model.predict(adjusted, horizon)
-    _, full_deviation = arima.predict(adjusted, horizon)
-    scores = errors / np.maximum(trained_deviation, _MIN_DEVIATION_SHARE * full_deviation)
+    predicted, trained_deviation = trained_model.predict_from(adjusted[start:], origins - start, horizon)
+    _, full_deviation = arima.predict(adjusted[start:], horizon)
+    scores = np.abs(actual - predicted) / np.maximum(trained_deviation, _MIN_DEVIATION_SHARE * full_deviation)
     return np.asarray(scores[np.isfinite(scores)])
 
 

@@ -8,23 +8,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
-from raftchaos.analytics.forecasts.seasonality import by_cycle, find_periods
+from raftchaos.analytics.forecasts.preparation import PreparedSeries, nonseasonal_shifts, prepare, trim_gaps
+from raftchaos.analytics.forecasts.seasonality import PERIOD_TOLERANCE, by_cycle, classical_decomposition, interpolated
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
 _INNER_ITERATIONS: Final = 2  # enough for convergence (Cleveland et al. 1990, section 3.3)
-_MIN_CYCLES_FOR_OUTLIERS: Final = 3  # with only two cycles, it is unclear which of two values is the outlier
-_OUTLIER_WINDOW: Final = 5
-"""The number of cycles in the outlier filter's median. A change that lasts three cycles becomes part of the season."""
-# A value is an outlier beyond this many median absolute deviations (five to six standard deviations of normal noise).
-_OUTLIER_THRESHOLD: Final = 10.0
 _EVALUATIONS_PER_PERIOD: Final = 10
 """LOESS is evaluated at this many points per period and interpolated in between, as in R. This makes STL run in linear
 time.
@@ -43,8 +38,6 @@ _SHARP_CONSISTENCY: Final = 2.0
 For an event that occurs only once, this ratio is about 1.
 """
 _MAX_EFFECTIVE_CYCLES: Final = 6  # roughly the number of cycles that STL averages at the end of a series
-# The relative error allowed when a period is rounded to whole steps. 365 days can then be 12 months or 52 weeks.
-_PERIOD_TOLERANCE: Final = 0.01
 _LOWESS_SHARE: Final = 0.3  # the fraction of the readings in each local fit, for a series without seasons
 # LOWESS is evaluated at this many points and interpolated in between, so that it runs in linear time.
 _LOWESS_EVALUATIONS: Final = 100
@@ -59,25 +52,21 @@ class Components:
     seasonal: dict[int, Floats]
     """The seasonal components by period in steps, shortest first."""
     remainder: Floats
+    """What the trend and the seasons leave unexplained; NaN at gaps."""
+    strengths: dict[int, float]
+    """The strength of each season apart from outliers, from 0 (only noise) to 1 (no noise)."""
 
     @property
     def adjusted(self) -> Floats:
         """The seasonally adjusted series."""
         return self.trend + self.remainder
 
-    def strength(self, period: int) -> float:
-        """Return the strength of a season, from 0 (only noise) to 1 (no noise); see Wang, Smith & Hyndman 2006."""
-        variance = float(np.var(self.seasonal[period] + self.remainder))
-        if variance == 0:
-            return 0.0
-        return max(0.0, 1 - float(np.var(self.remainder)) / variance)
-
 
 @dataclass(frozen=True, eq=False)
 class DecomposedSeries:
-    """A series with its gaps filled, and the components that add up to it."""
+    """A series, and the components that add up to its raw readings."""
 
-    filled: FilledSeries
+    prepared: PreparedSeries
     components: Components
 
 
@@ -99,7 +88,7 @@ def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int]
         steps = seconds / step
         if not 0 < steps < math.inf:
             raise UsageError(f"a period must be a positive, finite number of seconds, not {seconds:g}")
-        if abs(round(steps) - steps) > _PERIOD_TOLERANCE * steps:
+        if abs(round(steps) - steps) > PERIOD_TOLERANCE * steps:
             raise UsageError(
                 f"a period must be a whole number of steps, but {seconds:.10g} s is {steps:.4g} steps of "
                 f"{duration(step)}",
@@ -110,7 +99,7 @@ def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int]
 
 
 def decompose(series: Series, periods: Sequence[int] | None = None) -> DecomposedSeries:
-    """Decompose a series, which may have gaps.
+    """Decompose a series, which may have gaps. Outliers, such as an outage, end up in the remainder.
 
     Args:
         series: At least 10 readings.
@@ -122,33 +111,36 @@ def decompose(series: Series, periods: Sequence[int] | None = None) -> Decompose
     """
     if periods:
         _check_periods(series, periods)
-    filled = fill_gaps(series)
-    values = filled.series.values
-    if periods is None:
-        periods = [period for period in find_periods(series) if readings_needed(period) <= len(values)]
-    return DecomposedSeries(filled, split(values, periods))
+    prepared = prepare(trim_gaps(series), periods)
+    values = prepared.values
+    components = split(values, [period for period in prepared.periods if readings_needed(period) <= len(values)])
+    remainder = prepared.series.values - components.trend - sum(components.seasonal.values())
+    return DecomposedSeries(prepared, replace(components, remainder=remainder))
 
 
 def split(values: Floats, periods: Sequence[int]) -> Components:
-    """Decompose `values`, an array of shape (n,) without gaps.
+    """Decompose `values`, an array of shape (n,) with NaN for gaps and outliers.
 
     n must be at least `readings_needed(period)` for every period.
 
     One period is handled by STL (Cleveland et al. 1990) and several by MSTL (Bandara, Hyndman & Bergmeir 2021), which
-    applies STL to each in turn. Without a period, the trend is a LOWESS curve (Cleveland 1979). Outliers, such as an
-    outage, end up in the remainder.
+    applies STL to each in turn. Without a period, the trend is a LOWESS curve (Cleveland 1979).
     """
     periods = sorted(set(periods))
-    if np.ptp(values) == 0:  # the smoothers would turn rounding errors into a pattern
-        return Components(values, {period: np.zeros(len(values)) for period in periods}, np.zeros(len(values)))
-    if not periods:
-        trend = _lowess(values)
-        return Components(trend, {}, values - trend)
-    trend, seasonal = _mstl(values, periods)
-    cleaned = _replace_outliers(values, trend, periods[-1])
-    if not np.array_equal(cleaned, values):
-        trend, seasonal = _mstl(cleaned, periods)
-    return Components(trend, seasonal, values - trend - sum(seasonal.values()))
+    if np.nanmin(values) == np.nanmax(values):  # the smoothers would turn rounding errors into a pattern
+        trend = interpolated(values)
+        seasonal = {period: np.zeros(len(values)) for period in periods}
+    elif periods:
+        # The smooth trend of STL cannot follow a level shift, which would leak into the seasons.
+        shifts = nonseasonal_shifts(values, periods[-1])
+        trend, seasonal = _mstl(_fill_gaps(values - shifts, periods), periods)
+        trend = trend + shifts
+    else:
+        trend = _lowess(interpolated(values))
+        seasonal = {}
+    remainder = values - trend - sum(seasonal.values())
+    strengths = {period: _strength(season, remainder) for period, season in seasonal.items()}
+    return Components(trend, seasonal, remainder, strengths)
 
 
 def extend_seasons(seasonal: Mapping[int, Floats], steps: int) -> Floats:
@@ -200,6 +192,22 @@ def _check_periods(series: Series, periods: Sequence[int]) -> None:
         )
 
 
+def _strength(season: Floats, remainder: Floats) -> float:
+    """Return the fraction of the variance around the trend that a season explains (Wang, Smith & Hyndman 2006)."""
+    variance = float(np.nanvar(season + remainder))
+    return max(0.0, 1 - float(np.nanvar(remainder)) / variance) if variance else 0.0
+
+
+def _fill_gaps(values: Floats, periods: Sequence[int]) -> Floats:
+    """Fill the gaps, which STL does not accept, by interpolating the seasonally adjusted series."""
+    if not np.isnan(values).any():
+        return values
+    seasons = np.zeros(len(values))
+    for period in periods:
+        seasons += classical_decomposition(values - seasons, period).season
+    return interpolated(values - seasons) + seasons
+
+
 def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Floats]]:
     """Return the trend and the seasonal components. `periods` must be sorted. With one period, MSTL equals STL."""
     from statsmodels.tsa.seasonal import MSTL
@@ -220,24 +228,6 @@ def _mstl(values: Floats, periods: Sequence[int]) -> tuple[Floats, dict[int, Flo
         period: _smooth_season(column, result.resid, period) for period, column in zip(periods, columns, strict=True)
     }
     return result.trend, seasonal
-
-
-def _replace_outliers(values: Floats, trend: Floats, period: int) -> Floats:
-    """Replace values that are far from the median of their phase in the nearest cycles (a Hampel filter).
-
-    This filter is used instead of STL's `robust` option, which is unreliable. With that option, a large outlier can
-    distort the estimate for its phase so much that the normal values in nearby cycles get the weight 0. STL then copies
-    the outlier into the season.
-    """
-    if len(values) < _MIN_CYCLES_FOR_OUTLIERS * period:
-        return values
-    cycles = by_cycle(values - trend, period)
-    width = min(_OUTLIER_WINDOW, len(cycles))
-    medians = np.nanmedian(np.lib.stride_tricks.sliding_window_view(cycles, width, axis=0), axis=-1)
-    nearest_window = np.clip(np.arange(len(cycles)) - width // 2, 0, len(medians) - 1)
-    expected = trend + medians[nearest_window].ravel()[: len(values)]
-    deviations = np.abs(values - expected)
-    return np.where(deviations > _OUTLIER_THRESHOLD * np.median(deviations), expected, values)
 
 
 def _lowess(values: Floats) -> Floats:

@@ -1,25 +1,16 @@
-"""Prepares readings for STL, which needs equal steps and no gaps.
-
-STL is the seasonal-trend decomposition using LOESS. `resample` puts irregular readings on a grid, and `fill_gaps`
-interpolates the missing ones.
-"""
+"""Puts irregular readings on a grid of equal steps."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
-import numpy.typing as npt
 
-from raftchaos.analytics.forecasts.wording import reading_count
-from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Series
+from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
-MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
 MAX_STEPS: Final = 600_000  # about a year of minutes; a resampled series this long takes 1 GiB to analyze
-_MAX_MISSING_SHARE: Final = 1 / 3  # beyond this, a model would mostly describe the interpolation
 _ALIGNMENT_MARGIN: Final = 0.01
 """How much better the mean interval between readings must align than the rounded median interval, to be chosen.
 
@@ -30,15 +21,6 @@ _MIN_ALIGNMENT: Final = 0.5  # below this, the times stray from a grid by about 
 _DAY: Final = 86_400
 _MAX_START_OFFSET: Final = 0.1
 """If the first reading is within this fraction of a step of a grid point, the grid starts at that reading."""
-
-
-@dataclass(frozen=True, eq=False)
-class FilledSeries:
-    """A series without gaps."""
-
-    series: Series
-    interpolated: npt.NDArray[np.bool_]
-    """True for each value that was a gap."""
 
 
 def resample(times: Sequence[float], values: Sequence[float], step: float | None = None) -> Series:
@@ -75,34 +57,6 @@ def resample(times: Sequence[float], values: Sequence[float], step: float | None
     sums = np.bincount(step_indices, weights=readings[is_present])
     means = np.divide(sums, counts, out=np.full(len(counts), np.nan), where=counts > 0)
     return Series.regular(start, step, means)
-
-
-def fill_gaps(series: Series) -> FilledSeries:
-    """Interpolate the gaps between readings, and drop the gaps before the first reading and after the last.
-
-    Raises:
-        UsageError: There are fewer than `MIN_READINGS` readings, more than a third of the steps between them are gaps,
-            or a reading is too large to calculate with.
-    """
-    reading_indices = np.flatnonzero(np.isfinite(series.values))
-    if len(reading_indices) < MIN_READINGS:
-        raise UsageError(
-            f"the series is too short: it has {reading_count(len(reading_indices))}, "
-            f"and at least {MIN_READINGS} are needed",
-            hint="use a longer time range or a shorter step",
-        )
-    if np.abs(series.values[reading_indices]).max() > MAX_MAGNITUDE:
-        raise UsageError(f"the series has readings beyond ±{MAX_MAGNITUDE:g}, which are too large to analyze")
-    positions = np.arange(reading_indices[0], reading_indices[-1] + 1)
-    missing_count = len(positions) - len(reading_indices)
-    if missing_count > _MAX_MISSING_SHARE * len(positions):
-        raise UsageError(
-            f"{missing_count} of the {len(positions)} steps of the series have no reading, "
-            "and at most a third may be empty",
-            hint="use a longer step, or a time range without long gaps",
-        )
-    values = np.interp(positions, reading_indices, series.values[reading_indices])
-    return FilledSeries(Series(series.times[positions], values, series.step), ~np.isfinite(series.values[positions]))
 
 
 def _sampling_interval(times: Floats) -> float:

@@ -4,22 +4,23 @@ A *period* is the length of a season in steps, and the *horizon* is the number o
 error of a past forecast divided by its predicted standard deviation. The scores calibrate the prediction intervals.
 
 With one period, the result equals that of statsmodels' `STLForecast`. That class is not used because it supports only
-one period, and has to be fitted again for every new reading.
+one period, and no gaps.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.arima import MAX_READINGS, Arima, FitError, Order, fit_arima, select_arima
+from raftchaos.analytics.forecasts.arima import Arima, FitError, Order, fit_arima, select_arima
 from raftchaos.analytics.forecasts.backtest import MIN_SCORES, backtest, interval_multiplier
 from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
-from raftchaos.analytics.forecasts.imputation import FilledSeries, fill_gaps
-from raftchaos.analytics.forecasts.seasonality import find_periods, has_recurring_jump
+from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, trim_gaps
+from raftchaos.analytics.forecasts.regimes import regime_start
+from raftchaos.analytics.forecasts.seasonality import has_recurring_jump, interpolated
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
 
@@ -32,6 +33,7 @@ _SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)
 
 It is equivalent to exponential smoothing with drift, which suits most series.
 """
+_LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
 _SIMULATED_PATHS: Final = 2_000  # this many paths estimate a probability to about ±1 %
 _SIMULATION_LEVEL: Final = 0.8  # simulated errors get the calibration factor of the 80 % prediction interval
@@ -105,11 +107,13 @@ class Prediction:
 class ForecastModel:
     """A fitted model, together with the past readings from which its forecasts start."""
 
-    history: FilledSeries
+    history: PreparedSeries
     log_scale: bool
     """Whether `seasonal` and `arima` describe the logarithms of the readings."""
     seasonal: dict[int, Floats]
-    """The seasonal components by period. They cover `history` as it was at the time of the fit."""
+    """The seasonal components by period."""
+    adjusted: Floats
+    """The latest part of the seasonally adjusted series, to which `arima` was fitted."""
     arima: Arima
     scores: Floats
     """The errors of the backtest's forecasts, in predicted standard deviations."""
@@ -122,18 +126,14 @@ class ForecastModel:
         return tuple(self.seasonal)
 
     def predict(self, horizon: int) -> Prediction:
-        """Forecast the `horizon` steps after the last reading."""
+        """Forecast the `horizon` steps after the end of the series, even if it ends with a gap."""
         series = self.history.series
-        values = np.log(series.values) if self.log_scale else series.values
-        seasons = np.zeros(len(values) + horizon)
-        for period, component in self.seasonal.items():
-            seasons += np.concatenate([component, extend_seasons({period: component}, len(seasons) - len(component))])
-        mean, deviation = self.arima.predict(values - seasons[:-horizon], horizon)
+        mean, deviation = self.arima.predict(self.adjusted, horizon)
         return Prediction(
             times=series.times[-1] + series.step * np.arange(1, horizon + 1),
             step=series.step,
-            location=mean + seasons[-horizon:],
-            deviation=deviation,
+            location=mean + extend_seasons(self.seasonal, horizon),
+            deviation=deviation * self._small_sample_factor(),
             log_scale=self.log_scale,
             impulse_response=self.arima.impulse_response(horizon),
             scores=self.scores,
@@ -144,18 +144,22 @@ class ForecastModel:
 
         It repeats the last cycle of the longest season, or the last reading if there is no season.
         """
-        return np.resize(self.history.series.values[-max(self.periods, default=1) :], horizon)
+        return np.resize(interpolated(self.history.series.values)[-max(self.periods, default=1) :], horizon)
 
-    def extended(self, history: FilledSeries) -> ForecastModel:
-        """Return the same model with more readings. `history` must start where the current one starts."""
-        return replace(self, history=history)
+    def _small_sample_factor(self) -> float:
+        """Return how much wider Student's 95 % interval is than the normal one, because the noise is an estimate."""
+        from scipy.special import ndtri, stdtrit
+
+        order = self.arima.order
+        degrees = np.isfinite(self.adjusted).sum() - order.diffuse_states - order.p - order.q
+        return float(stdtrit(degrees, 0.975) / ndtri(0.975))
 
 
 def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None) -> ForecastModel:
     """Fit a seasonal decomposition (STL or MSTL) and ARIMA to a series, and calibrate the intervals by a backtest.
 
     Args:
-        series: At least 10 readings; gaps are interpolated. The latest `MAX_HISTORY` steps are used.
+        series: At least 10 readings; gaps and outliers are missing values. The latest `MAX_HISTORY` steps are used.
         horizon: The number of steps to calibrate the intervals for, from 1 to `MAX_HORIZON`.
         periods: The lengths of candidate seasons in steps; by default they are detected. A season is ignored if it is
             weak, or if the series is too short to both estimate and backtest the season.
@@ -166,28 +170,36 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
     if not 1 <= horizon <= MAX_HORIZON:
         raise UsageError(f"cannot forecast a horizon of {horizon} steps: it must be from 1 to {MAX_HORIZON}")
     series = _recent(series)
-    history = fill_gaps(series)
-    values = history.series.values
-    seasonal = _strong_seasons(values, find_periods(series) if periods is None else periods)
+    history = prepare(series, None if periods is None else _usable_periods(periods, len(series)))
+    values = history.values
+    seasonal = _strong_seasons(values, _usable_periods(history.periods, len(series)))
     periods = list(seasonal)
+    start = regime_start(_adjust(values, seasonal))
     log_scale = False
-    if values.min() > 0:
+    if np.nanmin(values) > 0:
         logarithms = np.log(values)
         log_seasonal = _seasons(logarithms, periods)
-        log_scale = _prefers_log_scale(_adjust(values, seasonal), _adjust(logarithms, log_seasonal), logarithms)
+        log_adjusted = _adjust(logarithms, log_seasonal)
+        log_scale = _prefers_log_scale(_adjust(values, seasonal)[start:], log_adjusted[start:], logarithms[start:])
         if log_scale:
             values = logarithms
             seasonal = log_seasonal
-    arima, failures = select_arima(_adjust(values, seasonal))
-    return ForecastModel(history, log_scale, seasonal, arima, backtest(values, periods, arima, horizon), failures)
+    adjusted = _adjust(values, seasonal)[start:]
+    arima, failures = select_arima(adjusted)
+    scores = backtest(values, periods, arima, horizon, start)
+    return ForecastModel(history, log_scale, seasonal, adjusted, arima, scores, failures)
 
 
 def _recent(series: Series) -> Series:
-    """Return the `MAX_HISTORY` steps that end with the last reading."""
-    reading_indices = np.flatnonzero(np.isfinite(series.values))
-    end = int(reading_indices[-1]) + 1 if len(reading_indices) else 0
-    window = slice(max(0, end - MAX_HISTORY), end)
-    return Series(series.times[window], series.values[window], series.step)
+    """Return the latest `MAX_HISTORY` steps, without a gap at their start."""
+    trimmed = trim_gaps(Series(series.times[-MAX_HISTORY:], series.values[-MAX_HISTORY:], series.step))
+    times = series.times[series.times >= trimmed.times[0]]
+    return Series(times, np.pad(trimmed.values, (0, len(times) - len(trimmed)), constant_values=np.nan), series.step)
+
+
+def _usable_periods(periods: Sequence[int], length: int) -> list[int]:
+    """Return the periods that a series of this length can both estimate and backtest."""
+    return [period for period in periods if period > 1 and readings_needed(period) + MIN_SCORES <= length]
 
 
 def _seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
@@ -199,21 +211,20 @@ def _adjust(values: Floats, seasonal: dict[int, Floats]) -> Floats:
     return values - sum(seasonal.values())
 
 
-def _strong_seasons(values: Floats, candidates: Sequence[int]) -> dict[int, Floats]:
+def _strong_seasons(values: Floats, periods: Sequence[int]) -> dict[int, Floats]:
     """Return the seasonal components of those candidate periods that are worth modeling.
 
     A season is kept if it is strong, or if the values jump at the same point of most cycles. Strength is the fraction
     of the variance that the season explains. A short event adds little variance even if it recurs in every cycle, so
     only the test for jumps finds it.
     """
-    periods = {period for period in candidates if period > 1 and readings_needed(period) + MIN_SCORES <= len(values)}
     if not periods:
         return {}
-    components = split(values, sorted(periods))
+    components = split(values, periods)
     strong_periods = [
         period
         for period in components.seasonal
-        if components.strength(period) >= _MIN_SEASONAL_STRENGTH or has_recurring_jump(values, period)
+        if components.strengths[period] >= _MIN_SEASONAL_STRENGTH or has_recurring_jump(values, period)
     ]
     if len(strong_periods) == len(periods):
         return components.seasonal
@@ -225,10 +236,10 @@ def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Float
 
     The Jacobian of the log transform is added to make the two AICc values comparable (Box & Cox 1964).
     """
-    # Sum over the readings that the likelihood covers: the last `MAX_READINGS`, except the first of them, which
-    # differencing removes.
-    jacobian = 2 * float(logarithms[-MAX_READINGS:][_SCALE_TEST_ORDER.d :].sum())
+    # Sum over the readings that the likelihood covers.
+    jacobian = 2 * float(logarithms[np.isfinite(logarithms)][_SCALE_TEST_ORDER.diffuse_states :].sum())
     try:
-        return fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc
+        log_aicc = fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian
+        return log_aicc + _LOG_SCALE_MARGIN < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc
     except FitError:
         return False

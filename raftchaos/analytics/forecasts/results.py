@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
-from raftchaos.analytics.forecasts.imputation import FilledSeries
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction
+from raftchaos.analytics.forecasts.preparation import PreparedSeries
 from raftchaos.analytics.series import Floats
 from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint, Insight, Season
 
@@ -48,18 +48,17 @@ def to_forecast(
 
 def to_decomposition(metric: str, decomposed: DecomposedSeries) -> Decomposition:
     """Return a decomposition in which the observed value and the remainder are None wherever the series had a gap."""
-    series = decomposed.filled.series
+    series = decomposed.prepared.series
     components = decomposed.components
 
     def with_gaps(values: Floats) -> tuple[float | None, ...]:
-        pairs = zip(values.tolist(), decomposed.filled.interpolated, strict=True)
-        return tuple(None if interpolated else value for value, interpolated in pairs)
+        return tuple(None if math.isnan(value) else value for value in values.tolist())
 
     seasons = tuple(
-        Season(period * series.step, components.strength(period), tuple(values.tolist()))
+        Season(period * series.step, components.strengths[period], tuple(values.tolist()))
         for period, values in components.seasonal.items()
     )
-    notes = _notes(decomposed.filled)
+    notes = _notes(decomposed.prepared)
     if not seasons:
         notes += (wording.NO_SEASON,)
     return Decomposition(
@@ -120,10 +119,13 @@ def with_outcome(insight: Insight, actual: float) -> Insight:
     return replace(insight, actual=actual, error_ratio=ratio)
 
 
-def _notes(filled: FilledSeries) -> tuple[str, ...]:
+def _notes(prepared: PreparedSeries) -> tuple[str, ...]:
+    values = prepared.series.values
     notes = []
-    if filled.interpolated.any():
-        notes.append(wording.interpolation_note(int(filled.interpolated.sum())))
-    if np.ptp(filled.series.values) == 0:
+    if gap_count := int(np.isnan(values).sum()):
+        notes.append(wording.gap_note(gap_count))
+    if outlier_count := int(prepared.outliers.sum()):
+        notes.append(wording.outlier_note(outlier_count))
+    if np.nanmin(values) == np.nanmax(values):
         notes.append(wording.CONSTANT_SERIES)
     return tuple(notes)

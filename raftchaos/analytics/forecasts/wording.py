@@ -51,11 +51,14 @@ def model_name(periods: Sequence[int], order: Order, *, log_scale: bool) -> str:
     return name
 
 
-def interpolation_note(count: int) -> str:
-    """Return a sentence that says how many missing readings were interpolated."""
-    if count == 1:
-        return "1 missing reading was interpolated."
-    return f"{count} missing readings were interpolated."
+def gap_note(count: int) -> str:
+    """Return a sentence that says how many readings are missing."""
+    return "1 reading is missing." if count == 1 else f"{count} readings are missing."
+
+
+def outlier_note(count: int) -> str:
+    """Return a sentence that says how many readings were treated as outliers."""
+    return f"The estimates ignore {reading_count(count)} far from the rest."
 
 
 def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:

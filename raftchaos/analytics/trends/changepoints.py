@@ -61,6 +61,13 @@ def change_points(values: Floats) -> list[int]:
     return [_refine_position(values, point) for point in points]
 
 
+def best_split(positions: Floats, values: Floats, min_length: int) -> int:
+    """Return the index that divides the readings into the two best-fitting lines of at least `min_length` readings."""
+    prefix_sums = _prefix_sums(positions - positions.mean(), values - values.mean())
+    splits = np.arange(min_length, len(values) - min_length + 1)
+    return int(splits[np.argmin(_line_costs(prefix_sums, 0, splits) + _line_costs(prefix_sums, splits, len(values)))])
+
+
 def _refine_position(values: Floats, point: int) -> int:
     """Return the index near `point` that best separates the level before the change from the level after it.
 
@@ -146,9 +153,7 @@ def _clip_outliers(values: Floats) -> Floats:
 def _optimal_partition(values: Floats, penalty: float) -> list[int]:
     """Return the segment starts that minimize the penalized cost, by dynamic programming."""
     count = len(values)
-    x = np.arange(count, dtype=np.float64) / count
-    columns = (np.ones(count), x, x**2, values, x * values, values**2)
-    prefix_sums = [np.r_[0.0, np.cumsum(column)] for column in columns]
+    prefix_sums = _prefix_sums(np.arange(count, dtype=np.float64) / count, values)
     best_cost = np.full(count + 1, np.inf)
     best_cost[0] = -penalty
     last_segment_start = np.zeros(count + 1, dtype=int)
@@ -165,7 +170,12 @@ def _optimal_partition(values: Floats, penalty: float) -> list[int]:
     return points[::-1]
 
 
-def _line_costs(prefix_sums: list[Floats], starts: Any, end: int) -> Floats:
+def _prefix_sums(x: Floats, values: Floats) -> list[Floats]:
+    columns = (np.ones(len(x)), x, x**2, values, x * values, values**2)
+    return [np.r_[0.0, np.cumsum(column)] for column in columns]
+
+
+def _line_costs(prefix_sums: list[Floats], starts: Any, end: Any) -> Floats:
     """Return the sum of squared residuals of the least-squares line from each of `starts` to `end`."""
     size, sum_x, sum_xx, sum_y, sum_xy, sum_yy = (column[end] - column[starts] for column in prefix_sums)
     centered_xx = sum_xx - sum_x * sum_x / size

@@ -6,23 +6,15 @@ cycle is a *phase*.
 
 from __future__ import annotations
 
-import math
-
 import numpy as np
-import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.decomposition import periodic_season
-from raftchaos.analytics.forecasts.seasonality import detrended, seasonal_means
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats
-
-_OUTLIER_DEVIATIONS = 4.0
-"""A reading is an outlier if it is more than this many standard deviations from the median of its phase."""
-_HARMONICS = 3
-"""The number of Fourier terms that approximate the shape of a season."""
+from raftchaos.analytics.forecasts.seasonality import seasonal_means
+from raftchaos.analytics.series import Floats, Mask
 
 
-def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.bool_]]:
-    """Return the seasonally adjusted readings, and a mask of the outliers among them. Both have the shape of `values`.
+def without_season(values: Floats, outliers: Mask, period: int) -> Floats:
+    """Return the seasonally adjusted readings, including the outliers. All arrays have the shape (n,).
 
     The season is estimated by STL (seasonal-trend decomposition using LOESS). Outliers are left out of that estimate,
     because an event that happened in only one cycle is not part of the season.
@@ -34,12 +26,11 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
     Estimating the season uses up degrees of freedom, which makes the residuals around the trend line too small. The
     residuals are scaled up to compensate, so that tests for a trend keep their nominal false positive rate.
     """
-    outliers = seasonal_outliers(detrended(values), period)
     is_usable = np.isfinite(values) & ~outliers
     phase = np.arange(len(values)) % period
     is_paired = is_usable & (np.bincount(phase[is_usable], minlength=period) > 1)[phase]
     if not is_paired.any():
-        return values, outliers
+        return values
     positions = np.arange(len(values), dtype=np.float64)
     positions -= positions[is_paired].mean()
     paired_values = np.where(is_paired, values, np.nan)
@@ -64,44 +55,4 @@ def without_season(values: Floats, period: int) -> tuple[Floats, npt.NDArray[np.
         / within_phase_squares
     )
     rescaled = np.where(is_paired, line + residuals * np.sqrt(variance_factor), np.nan)
-    return np.where(outliers, line + residuals, rescaled), outliers
-
-
-def seasonal_outliers(detrended_values: Floats, period: int) -> npt.NDArray[np.bool_]:
-    """Return a mask of the readings that are far from the others at the same phase of the season.
-
-    `detrended_values` and the mask have the shape (n,). A phase is *clean* if it has at least two readings and no
-    outlier. Unless most phases are clean, no outliers are reported.
-
-    If a phase has only two readings and they disagree, a Fourier series is fitted to the clean phases. The reading that
-    is further from this fit is the outlier.
-    """
-    cycles = math.ceil(len(detrended_values) / period)
-    padded = np.full(cycles * period, np.nan)
-    padded[: len(detrended_values)] = detrended_values
-    rows = padded.reshape(cycles, period)
-    phase_counts = np.isfinite(rows).sum(axis=0)
-    phase_medians = np.full(period, np.nan)
-    phase_medians[phase_counts > 1] = np.nanmedian(rows[:, phase_counts > 1], axis=0)
-
-    # Remove each cycle's own level, estimated from all of its phases. This is one round of median polish.
-    is_empty_cycle = ~np.isfinite(rows).any(axis=1, keepdims=True)
-    offsets = np.where(is_empty_cycle | (phase_counts < 2), 0.0, rows - phase_medians)
-    rows -= np.nanmedian(offsets, axis=1, keepdims=True)
-    phase_medians[phase_counts > 1] = np.nanmedian(rows[:, phase_counts > 1], axis=0)
-
-    distances = np.abs(rows - phase_medians)
-    outliers = distances > 0
-    if outliers.any():
-        outliers = distances > _OUTLIER_DEVIATIONS * MAD_TO_SIGMA * np.median(distances[distances > 0])
-    clean_phases = (phase_counts > 1) & ~outliers.any(axis=0)
-    ambiguous_phases = np.flatnonzero((phase_counts == 2) & outliers.any(axis=0))
-    if clean_phases.sum() <= period / 2:
-        return np.zeros(len(detrended_values), dtype=np.bool_)
-    if len(ambiguous_phases):
-        angles = 2 * np.pi * np.outer(np.arange(period) / period, np.arange(1, _HARMONICS + 1))
-        basis = np.column_stack([np.ones(period), np.sin(angles), np.cos(angles)])
-        fourier_fit = basis @ np.linalg.lstsq(basis[clean_phases], phase_medians[clean_phases], rcond=None)[0]
-        closer_cycles = np.nanargmin(np.abs(rows - fourier_fit)[:, ambiguous_phases], axis=0)
-        outliers[closer_cycles, ambiguous_phases] = False
-    return np.asarray(outliers.reshape(-1)[: len(detrended_values)])
+    return np.where(outliers, line + residuals, rescaled)

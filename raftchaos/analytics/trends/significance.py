@@ -42,6 +42,17 @@ class SlopeTest:
         """The two-sided p-value."""
         return 2 * min(self.probability_rising, 1 - self.probability_rising)
 
+    def probability_within(self, limit: float) -> float:
+        """Return the probability that the slope lies within ±`limit`, as implied by its confidence interval."""
+        from scipy.stats import t
+
+        if self.low == self.high:
+            return float(abs(self.slope) <= limit)
+        degrees = self.autocorrelation.degrees_of_freedom
+        standard_error = (self.high - self.low) / 2 / t.ppf(0.975, degrees)
+        below, above = t.cdf([-limit, limit], degrees, (self.low + self.high) / 2, standard_error)
+        return float(above - below)
+
 
 def least_squares(positions: Floats, values: Floats, level_shift: Floats | None = None) -> SlopeTest:
     """Fit a line with AR(1) errors by feasible generalized least squares, and test its slope.

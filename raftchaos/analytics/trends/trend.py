@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import itertools
 import math
-from typing import Literal, NamedTuple
+from typing import Literal
 
 import numpy as np
 import numpy.typing as npt
 from msgspec.structs import replace
 
-from raftchaos.analytics.forecasts.seasonality import MAX_KNOTS, find_periods, seasonal_means
+from raftchaos.analytics.forecasts.preparation import MIN_READINGS, PreparedSeries, prepare
+from raftchaos.analytics.forecasts.seasonality import seasonal_means
 from raftchaos.analytics.forecasts.wording import duration, reading_count
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
 from raftchaos.analytics.trends.autocorrelation import Autocorrelation
@@ -29,13 +30,17 @@ from raftchaos.model.api.analytics import ChangePoint, Trend, TrendDirection
 
 MAX_POINTS = 1_440
 """A series with more readings is downsampled to at most this many points, by averaging adjacent readings."""
-MIN_READINGS = 10
 MIN_EFFECTIVE_SIZE = 8.0
 """The minimum effective sample size. Below it, the tests exceed their nominal false positive rate."""
 SIGNIFICANCE_LEVEL = 0.05
 """The two-sided significance level of the trend tests."""
 MIN_CHANGE_DEVIATIONS = 1.0
 """To count as a trend, the total change must exceed this many robust standard deviations of the residuals."""
+RELEVANT_CHANGE = 0.1
+"""A slope is relevant if it changes a series by this fraction of its median, and by more than its standard deviation.
+
+The change is taken over the length of the series, but at least an hour: within minutes, even a steep rise adds little.
+"""
 VOLATILITY_THRESHOLD = 0.3
 """A series without a trend is volatile if its standard deviation exceeds this fraction of its median."""
 _LEVEL_SHIFT_PENALTY = 4.0
@@ -50,12 +55,11 @@ _MAX_OUTLIER_FRACTION = 0.01
 _HEAVY_TAIL_KURTOSIS = 3.0
 """If the residuals' excess kurtosis exceeds this value, the rank-based Mann-Kendall test replaces least squares."""
 _HOUR = 3_600.0
-_DAY = 86_400.0
 _ROUNDING_TOLERANCE = 1e-9
 _MIN_SHIFT_VARIANCE_FRACTION = 0.3
 """The fraction of the residual variance that a permanent level shift must explain to be considered.
 
-The residual variance is the variance remaining after fitting a line and a daily season.
+The residual variance is the variance remaining after fitting a line and the season.
 """
 _RATE_UNITS = (
     (730 * 24, "a year", 365.25 * 24),
@@ -67,46 +71,47 @@ _RATE_UNITS = (
 _TestName = Literal["generalisedLeastSquares", "mannKendall"]
 
 
-class _AdjustedSeries(NamedTuple):
-    """A seasonally adjusted series."""
-
-    periods: tuple[int, ...]
-    values: Floats
-    outliers: npt.NDArray[np.bool_]
-    """A mask of the readings that are outliers for their phase of a season."""
-    changes: list[int]
-    """The change points, as indices into the downsampled values."""
-    criterion: float
-    """The Bayesian information criterion (BIC) of the model. Lower is better.
-
-    The model consists of the seasons and one constant level for each segment between change points.
-    """
-
-
 def find_trend(series: Series, metric: str = "value") -> Trend:
     """Return the trend of a series.
 
-    First, the detected seasons are removed with STL (seasonal-trend decomposition using LOESS). An event that happened
-    in only one cycle is reported through change points, not as a trend. A long series is downsampled to at most
-    `MAX_POINTS` points.
+    The detected seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an
+    outage is reported through change points, not as a trend. A long series is downsampled to at most `MAX_POINTS`
+    points.
 
     In the result, `swing` is the ratio of the residuals' standard deviation to the median reading, and `independent` is
     the effective sample size. `direction` is one of the following:
 
     - *increasing* or *decreasing* if the slope is significant at the 5% level and the total change exceeds the
       variation around the line. The confidence is the probability that the slope has this sign.
-    - Otherwise, *stable* if the standard deviation around the line is below 30% of the median, and *volatile* if it is
-      not. The confidence is the probability that the true standard deviation is on the same side of that threshold.
-    - *unknown* with fewer than 10 readings, or an effective sample size below 8.
+    - *stable* or *volatile* if the slope's interval excludes a relevant slope (`RELEVANT_CHANGE`), depending on whether
+      the standard deviation around the line is below 30% of the median. The confidence is the probability of both.
+    - *unknown* otherwise, and with fewer than 10 readings or an effective sample size below 8.
     """
     series = _resample_sparse(series)
-    periods, adjusted, outliers, change_indices, _ = _remove_seasons(series)
-    times, values, step = downsample(series.times, np.where(outliers, np.nan, adjusted), series.step)
+    count = int(np.isfinite(series.values).sum())
+    if count < MIN_READINGS:
+        return _too_few_readings(metric, count)
+    prepared = prepare(series)
+    adjusted = _remove_seasons(prepared)
+    is_seasonal = bool(prepared.periods)
+    # If all other readings are equal, the outliers are all that there is to describe.
+    if not prepared.outliers.any() or np.nanmin(prepared.values) == np.nanmax(prepared.values):
+        return _adjusted_trend(series, adjusted, metric, is_seasonal=is_seasonal)
+    trend = _adjusted_trend(series, np.where(prepared.outliers, np.nan, adjusted), metric, is_seasonal=is_seasonal)
+    changes = _describe_changes(series, adjusted)
+    times, values, _ = downsample(series.times, adjusted, series.step)
+    outage = "" if trend.change_points else _best_level_shift(times, values, changes, metric)[1]
+    sentence = outage + trend.sentence if outage else trend.sentence + _outlier_note(prepared)
+    return replace(trend, change_points=changes, sentence=sentence)
+
+
+def _adjusted_trend(series: Series, adjusted: Floats, metric: str, *, is_seasonal: bool) -> Trend:
+    """Return the trend of `adjusted`, the seasonally adjusted values of `series`."""
+    times, values, step = downsample(series.times, adjusted, series.step)
     if len(values) < MIN_READINGS:
-        sentence = f"not enough data: {reading_count(len(values))}, at least {MIN_READINGS} are needed"
-        return _untested_trend(metric, "unknown", 0.0, len(values), sentence)
+        return _too_few_readings(metric, len(values))
     if np.ptp(values) == 0:
-        if np.nanmax(series.values) > np.nanmin(series.values):
+        if is_seasonal:
             sentence = f"{metric} only follows its seasonal pattern, around {values[0]:.4g}"
         else:
             sentence = f"{metric} never changed: it is {values[0]:g}"
@@ -114,7 +119,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
 
     # `decisive_fit` determines the direction, and `rate_fit` the reported rate. First try a line with a level shift.
     positions = np.round((times - times[0]) / step)
-    changes = _describe_changes(series, adjusted, change_indices)
+    changes = _describe_changes(series, adjusted)
     level_shift, preamble = _best_level_shift(times, values, changes, metric)
     decisive_fit = rate_fit = least_squares(positions, values, level_shift)
     test_name: _TestName = "generalisedLeastSquares"
@@ -144,14 +149,14 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
             jump_count = int(jumps.sum())
             noun = "jump" if jump_count == 1 else "jumps"
             preamble = f"apart from {jump_count} {noun}, " if jump_count else ""
-        elif changes and not periods:
-            latest_trend = _trend_since_last_change(series, changes, metric)
+        elif changes:
+            latest_trend = _trend_since_last_change(series, adjusted, changes, metric, is_seasonal=is_seasonal)
             if latest_trend.direction != "unknown":
                 return latest_trend
 
     median_level = float(np.median(np.abs(values)))
-    direction, confidence = _classify(decisive_fit, median_level, abs(decisive_fit.slope) * float(positions[-1]))
     steps_per_hour = _HOUR / step
+    direction, confidence = _classify(decisive_fit, median_level, float(positions[-1]), steps_per_hour)
     # After "<metric> went from ... to ...; apart from that ", the metric's name is not repeated.
     subject = "it" if preamble.endswith("that ") else metric
     description = _describe_trend(
@@ -161,7 +166,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         decisive_fit,
         rate_fit.slope * steps_per_hour,
         float(np.ptp(times)),
-        is_seasonal=bool(periods),
+        is_seasonal=is_seasonal,
         is_mostly_zero=median_level == 0,
     )
     return Trend(
@@ -177,7 +182,7 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
         readings=len(values),
         independent=decisive_fit.autocorrelation.effective_size,
         change_points=changes,
-        sentence=preamble + description + _outlier_note(values, decisive_fit.residuals),
+        sentence=preamble + description,
     )
 
 
@@ -196,6 +201,8 @@ def _best_level_shift(
     Modeling the shift keeps a one-time event, such as an outage or a deployment that slows all requests, from being
     reported as a continuing trend.
     """
+    if not changes:
+        return None, ""
     line = np.polynomial.Polynomial.fit(times, values, 1)
     best_squares = float(np.sum((values - line(times)) ** 2))
     indicator = None
@@ -217,54 +224,27 @@ def _best_level_shift(
     return indicator, preamble
 
 
-def _remove_seasons(series: Series) -> _AdjustedSeries:
-    """Remove the detected seasons from a series.
-
-    A permanent level shift can hide a daily season or look like a weekly one. Seasons are therefore also detected with
-    the shift removed, and the result with the better BIC is used.
-    """
-    adjusted_directly = _adjust(series, np.zeros(len(series)))
-    if (shift := _permanent_shift(series)) is None:
-        return adjusted_directly
-    adjusted_with_shift_removed = _adjust(series, shift)
-    return (
-        adjusted_with_shift_removed
-        if adjusted_with_shift_removed.periods and adjusted_with_shift_removed.criterion < adjusted_directly.criterion
-        else adjusted_directly
-    )
+def _remove_seasons(prepared: PreparedSeries) -> Floats:
+    """Return the seasonally adjusted readings. A permanent level shift is kept out of the estimates of the seasons."""
+    if not prepared.periods:
+        return prepared.series.values
+    shift = _permanent_shift(prepared.values, prepared.periods[-1])
+    adjusted = prepared.series.values - shift
+    for period in prepared.periods:
+        adjusted = without_season(adjusted, prepared.outliers, period)
+    return adjusted + shift
 
 
-def _adjust(series: Series, shift: Floats) -> _AdjustedSeries:
-    """Detect and remove seasons. `shift`, of shape (n,), is subtracted beforehand and added back afterward."""
-    periods = find_periods(Series(series.times, series.values - shift, series.step))
-    adjusted = series.values - shift
-    outliers = np.zeros(len(series), dtype=np.bool_)
-    for period in periods:
-        adjusted, period_outliers = without_season(adjusted, period)
-        outliers |= period_outliers
-    _, values, _ = downsample(series.times, adjusted + shift, series.step)
-    change_indices = change_points(values)
-    squares = sum(
-        float(np.sum((segment - segment.mean()) ** 2)) for segment in np.split(values, change_indices) if len(segment)
-    )
-    parameter_count = _LEVEL_SHIFT_PENALTY * len(change_indices) + sum(min(period, MAX_KNOTS) for period in periods)
-    criterion = len(values) * np.log(squares + 1e-300) + parameter_count * np.log(len(values) + 1)
-    return _AdjustedSeries(periods, adjusted + shift, outliers, change_indices, float(criterion))
+def _permanent_shift(values: Floats, period: int) -> Floats:
+    """Return the step function that best fits the residuals remaining after fitting a line and the season.
 
-
-def _permanent_shift(series: Series) -> Floats | None:
-    """Return the step function that best fits the residuals remaining after fitting a line and a daily season.
-
-    Return None if the step function explains too little of their variance. Otherwise the result has the shape (n,) and
-    is 0 before its jump.
+    The result has the shape (n,) and is 0 before its jump, or everywhere if it explains too little of their variance.
 
     The line and the season are projected out of both the readings and the step function (the Frisch-Waugh-Lovell
     theorem). With suffix sums, all possible positions of the jump are then evaluated at once.
     """
-    count = len(series)
-    steps_per_day = round(_DAY / series.step)
-    has_reading = np.isfinite(series.values)
-    period = steps_per_day if 1 < steps_per_day <= count / 2 else 1
+    count = len(values)
+    has_reading = np.isfinite(values)
 
     def suffix_sums(column: Floats) -> Floats:
         return np.asarray(np.cumsum(column[::-1], axis=0)[::-1])
@@ -273,9 +253,9 @@ def _permanent_shift(series: Series) -> Floats | None:
         return np.where(has_reading, column - seasonal_means(np.where(has_reading, column, np.nan), period), 0.0)
 
     line = subtract_phase_means(np.arange(count, dtype=np.float64))
-    residuals = subtract_phase_means(series.values)
+    residuals = subtract_phase_means(values)
     if not line.any() or not residuals.any():
-        return None
+        return np.zeros(count)
     residuals = residuals - line * (line @ residuals) / (line @ line)
 
     # For each position of the jump, compute the squared norm of the step function after projecting out the line and the
@@ -292,18 +272,22 @@ def _permanent_shift(series: Series) -> Floats | None:
     )
     explained_squares = heights * suffix_sums(residuals)
     if explained_squares.max() <= _MIN_SHIFT_VARIANCE_FRACTION * float(residuals @ residuals):
-        return None
+        return np.zeros(count)
     # With two days of data, a jump at a given time of day fits equally well on either day. Break the tie in favor of
     # the position with the larger difference between adjacent readings.
-    jumps = np.nan_to_num(np.abs(np.diff(series.values, prepend=np.nan)))
+    jumps = np.nan_to_num(np.abs(np.diff(values, prepend=np.nan)))
     best_index = int(np.argmax(explained_squares / explained_squares.max() + jumps / max(jumps.max(), 1e-300) / 1_000))
     return np.where(np.arange(count) >= best_index, heights[best_index], 0.0)
 
 
-def _trend_since_last_change(series: Series, changes: tuple[ChangePoint, ...], metric: str) -> Trend:
+def _trend_since_last_change(
+    series: Series, adjusted: Floats, changes: tuple[ChangePoint, ...], metric: str, *, is_seasonal: bool
+) -> Trend:
     """Return the trend since the last change point. Used if the overall trend is inconclusive."""
     since = changes[-1].at
-    trend = find_trend(series.between(since, np.inf), metric)
+    trend = _adjusted_trend(
+        series.between(since, np.inf), adjusted[series.times >= since], metric, is_seasonal=is_seasonal
+    )
     elapsed = duration(float(series.times[-1]) + series.step - since)
     return replace(trend, change_points=changes, sentence=f"since its last change, {elapsed} ago: {trend.sentence}")
 
@@ -327,7 +311,7 @@ def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floa
     """Drop the gaps from a series and downsample it if it is long. Return the new times, values and step.
 
     If there are more than `MAX_POINTS` readings, they are averaged in blocks of equal length. A block is dropped unless
-    more than half of its steps have readings.
+    it has more than half as many readings as is usual.
     """
     has_reading = np.isfinite(values)
     block_size = math.ceil(len(values) / MAX_POINTS) if has_reading.sum() > MAX_POINTS else 1
@@ -336,40 +320,42 @@ def downsample(times: Floats, values: Floats, step: float) -> tuple[Floats, Floa
     block = np.arange(len(values)) // block_size
     counts = np.bincount(block[has_reading], minlength=int(block[-1]) + 1)
     sums = np.bincount(block[has_reading], weights=values[has_reading], minlength=len(counts))
-    is_usable = counts > block_size // 2
+    is_usable = counts > np.median(counts[counts > 0]) / 2
     starts = times[0] + step * block_size * np.flatnonzero(is_usable)
     return starts, sums[is_usable] / counts[is_usable], step * block_size
 
 
-def _classify(fit: SlopeTest, level: float, total_change: float) -> tuple[TrendDirection, float]:
+def _classify(fit: SlopeTest, level: float, steps: float, steps_per_hour: float) -> tuple[TrendDirection, float]:
     """Return the direction of a trend and the confidence in it.
 
     Args:
         fit: The result of the trend test.
         level: The median of the absolute readings.
-        total_change: The absolute change of the line from the first reading to the last.
+        steps: The number of steps from the first reading to the last.
+        steps_per_hour: The number of steps in an hour.
     """
     if _is_inconclusive(fit):
         return "unknown", 0.0
     # With thousands of readings, even a tiny slope is significant, and a metric always differs a little from one day to
     # the next. A trend must therefore also be large compared with the spread of the residuals.
     spread = MAD_TO_SIGMA * float(np.median(np.abs(fit.residuals - np.median(fit.residuals))))
-    probability_rising = fit.probability_rising if total_change > MIN_CHANGE_DEVIATIONS * spread else 0.5
+    probability_rising = fit.probability_rising if abs(fit.slope) * steps > MIN_CHANGE_DEVIATIONS * spread else 0.5
     if probability_rising > 1 - SIGNIFICANCE_LEVEL / 2:
         return "increasing", probability_rising
     if probability_rising < SIGNIFICANCE_LEVEL / 2:
         return "decreasing", 1 - probability_rising
-    probability_stable = _probability_stable(
-        fit.residuals[~_isolated_outliers(fit.residuals)], fit.autocorrelation, level
-    )
-    return ("stable", probability_stable) if probability_stable >= 0.5 else ("volatile", 1 - probability_stable)
+    relevant_slope = max(RELEVANT_CHANGE * level, float(np.std(fit.residuals))) / max(steps, steps_per_hour)
+    if max(-fit.low, fit.high) > relevant_slope:
+        return "unknown", 0.0
+    probability_flat = fit.probability_within(relevant_slope)
+    probability_stable = _probability_stable(fit.residuals, fit.autocorrelation, level)
+    if probability_stable >= 0.5:
+        return "stable", probability_flat * probability_stable
+    return "volatile", probability_flat * (1 - probability_stable)
 
 
 def _isolated_outliers(values: Floats) -> npt.NDArray[np.bool_]:
-    """Return a mask of the extreme values. The mask is all False if more than 1% of the values are extreme.
-
-    Excluding these rare values keeps a single outlier from making a series count as volatile.
-    """
+    """Return a mask of the extreme values. The mask is all False if more than 1% of the values are extreme."""
     distances = np.abs(values - np.median(values))
     is_extreme = distances > _OUTLIER_DEVIATIONS * MAD_TO_SIGMA * np.median(distances)
     return is_extreme if is_extreme.mean() <= _MAX_OUTLIER_FRACTION else np.zeros(len(values), dtype=np.bool_)
@@ -398,7 +384,7 @@ def _excess_kurtosis(residuals: Floats) -> float:
     return float(np.mean(residuals**4)) / float(np.mean(residuals**2)) ** 2 - 3
 
 
-def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int]) -> tuple[ChangePoint, ...]:
+def _describe_changes(series: Series, adjusted: Floats) -> tuple[ChangePoint, ...]:
     """Return the time of each change point in the seasonally adjusted readings, with the levels before and after it.
 
     The adjusted levels may differ from any value that users have seen. To make them recognizable, the same seasonal
@@ -406,6 +392,7 @@ def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int
     """
     times, values, _ = downsample(series.times, adjusted, series.step)
     _, seasonal_component, _ = downsample(series.times, series.values - adjusted, series.step)
+    change_indices = change_points(values)
     bounds = [0, *change_indices, len(values)]
     changes = []
     for begin, point, end in zip(bounds, change_indices, bounds[2:], strict=False):
@@ -420,16 +407,18 @@ def _describe_changes(series: Series, adjusted: Floats, change_indices: list[int
     return tuple(changes)
 
 
-def _outlier_note(values: Floats, residuals: Floats) -> str:
-    """Return a clause that mentions isolated outliers, or "" if there are none."""
-    if len(residuals) != len(values) or not np.median(np.abs(values)):
-        return ""
-    count = int(_isolated_outliers(residuals).sum())
-    if not count:
-        return ""
-    most_extreme = values[int(np.argmax(np.abs(residuals - np.median(residuals))))]
+def _outlier_note(prepared: PreparedSeries) -> str:
+    """Return a clause that mentions the outliers, of which there must be at least one."""
+    outliers = prepared.series.values[prepared.outliers]
+    count = len(outliers)
+    most_extreme = outliers[np.argmax(np.abs(outliers - np.nanmedian(prepared.values)))]
     subject = "1 reading is" if count == 1 else f"{count} readings are"
     return f"; {subject} far from the rest, such as {most_extreme:.7g}"
+
+
+def _too_few_readings(metric: str, count: int) -> Trend:
+    sentence = f"not enough data: {reading_count(count)}, at least {MIN_READINGS} are needed"
+    return _untested_trend(metric, "unknown", 0.0, count, sentence)
 
 
 def _untested_trend(metric: str, direction: TrendDirection, confidence: float, readings: int, sentence: str) -> Trend:
@@ -461,11 +450,13 @@ def _describe_trend(
     is_mostly_zero: bool,
 ) -> str:
     effective_size = fit.autocorrelation.effective_size
-    if direction == "unknown":
+    if _is_inconclusive(fit):
         count = fit.autocorrelation.count
         return (
             f"not enough independent data: the {count} readings are equivalent to {effective_size:.0f} independent ones"
         )
+    if direction == "unknown":
+        return f"it is too early to tell whether {metric} has a trend"
     confidence_text = f"{100 * min(confidence, 0.9999):.4g} % sure"
     if direction in ("increasing", "decreasing"):
         unit, hours = next(

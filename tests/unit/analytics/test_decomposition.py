@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.forecasts.decomposition import decompose, periodic_season, periods_in_steps
-from raftchaos.analytics.forecasts.imputation import fill_gaps, resample
+from raftchaos.analytics.forecasts.imputation import resample
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition
 from raftchaos.analytics.forecasts.seasonality import find_periods
@@ -57,7 +57,7 @@ def test_a_day_and_a_week_are_separated() -> None:
     assert list(components.seasonal) == [24, 168]
     weekly = components.seasonal[168]
     assert weekly[weekend].mean() - weekly[~weekend].mean() == pytest.approx(-30, abs=2)
-    assert components.strength(24) > 0.9
+    assert components.strengths[24] > 0.9
 
 
 def test_a_long_season_does_not_absorb_the_noise_of_its_few_cycles() -> None:
@@ -114,8 +114,8 @@ def test_the_length_that_the_error_names_is_enough() -> None:
 def test_a_series_of_mostly_gaps_is_refused() -> None:
     values = np.full(60, np.nan)
     values[::5] = 1.0
-    with pytest.raises(UsageError, match="at most a third"):
-        fill_gaps(hourly(values))
+    with pytest.raises(UsageError, match="at most two thirds"):
+        decompose(hourly(values))
 
 
 def test_irregular_readings_are_put_on_a_grid() -> None:

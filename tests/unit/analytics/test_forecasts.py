@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import math
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -15,7 +13,6 @@ import pytest
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
 from raftchaos.analytics.forecasts.backtest import interval_multiplier
 from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Prediction, fit_model
-from raftchaos.analytics.forecasts.model_cache import CachedModel
 from raftchaos.analytics.forecasts.results import to_forecast, to_insight, with_outcome
 from raftchaos.analytics.forecasts.wording import model_name, recommendation
 from raftchaos.analytics.recording.metrics import value_bounds
@@ -48,10 +45,11 @@ def rising() -> Prediction:
 
 
 def test_the_parameters_of_an_autoregression_are_recovered_in_any_unit() -> None:
-    model = fit_arima(5e9 + 1e6 * ar1(800, 0.7, 1), Order(1, 0, 0, constant=True))
+    values = 5e9 + 1e6 * ar1(800, 0.7, 1)
+    model = fit_arima(values, Order(1, 0, 0, constant=True))
     assert model.ar == pytest.approx([0.7], abs=0.07)
     assert model.sigma == pytest.approx(1e6, rel=0.1)
-    assert model.mean == pytest.approx(5e9, abs=5e5)
+    assert model.predict(values, 100)[0][-1] == pytest.approx(5e9, abs=5e5)
 
 
 def test_noise_is_not_differenced_and_a_random_walk_is_differenced_once() -> None:
@@ -62,7 +60,8 @@ def test_noise_is_not_differenced_and_a_random_walk_is_differenced_once() -> Non
 
 def test_a_random_walk_gets_a_drift_only_if_it_has_one() -> None:
     steps = ar1(100, 0.0, 5)
-    assert select_arima(np.cumsum(steps + 1)).best.mean == pytest.approx(1.0, abs=0.3)
+    walk = np.cumsum(steps + 1)
+    assert np.diff(select_arima(walk).best.predict(walk, 20)[0])[-1] == pytest.approx(1.0, abs=0.3)
     assert select_arima(np.cumsum(steps - steps.mean())).best.order.constant is False
 
 
@@ -73,7 +72,10 @@ def test_a_backtest_forecasts_as_statsmodels_does_from_the_same_readings(order: 
         values = np.cumsum(values)
     model = fit_arima(values, order)
     mean, deviation = model.predict(values[:90], 6)
-    assert model.predict_from(values, np.array([90, 100]), 6)[0] == pytest.approx(mean)
+    means, deviations = model.predict_from(values, np.array([90, 100]), 6)
+    assert means[0] == pytest.approx(mean)
+    assert deviations[0] == pytest.approx(deviation)
+    deviation = model.predict(np.resize(values, 2_000), 6)[1]  # so many readings leave no doubt about the constant
     assert model.sigma * np.sqrt(np.cumsum(model.impulse_response(6) ** 2)) == pytest.approx(deviation, rel=0.02)
 
 
@@ -146,7 +148,7 @@ def test_ten_readings_with_a_gap_are_enough() -> None:
     values[3] = np.nan
     model = fit_model(hourly(values), 3)
     result = to_forecast("requests", model, model.predict(3))
-    assert result.notes == ("1 missing reading was interpolated.",)
+    assert result.notes == ("1 reading is missing.",)
     assert len(result.expected) == 3
     assert all(step.low95 < step.low80 < step.value < step.high80 < step.high95 for step in result.expected)
 
@@ -244,60 +246,3 @@ def test_the_names_of_models() -> None:
     assert model_name((), Order(1, 0, 0, constant=True), log_scale=False) == "ARIMA(1,0,0)"
     name = model_name((24, 168), Order(0, 1, 1, constant=True), log_scale=True)
     assert name == "MSTL(24,168) + ARIMA(0,1,1) with drift on a log scale"
-
-
-# ---- the cache
-
-
-def test_a_model_is_reused_until_its_errors_grow() -> None:
-    values = ar1(140, 0.5, 14)
-    cache = CachedModel(1, periods=())
-    for end in range(100, 125, 3):
-        prediction = cache.update(hourly(values[:end]))
-    assert cache.fit_count == 1
-    assert prediction.times[0] == START + 124 * HOUR
-    values[124:] += 30
-    cache.update(hourly(values[:127]))
-    assert cache.fit_count == 2
-
-
-def test_a_reused_model_keeps_the_phase_of_its_season(week: ForecastModel) -> None:
-    values = daily(24 * 9)
-    history = replace(week.history, series=hourly(values[: 24 * 7 + 7]))
-    assert week.extended(history).predict(24).median == pytest.approx(values[24 * 7 + 7 : 24 * 8 + 7], abs=5)
-
-
-def test_a_model_is_fitted_again_when_its_series_has_grown_by_half() -> None:
-    values = ar1(100, 0.5, 15)
-    cache = CachedModel(2, periods=())
-    cache.update(hourly(values[:40]))
-    cache.update(hourly(values[:60]))
-    assert cache.fit_count == 1
-    cache.update(hourly(values[:61]))
-    assert cache.fit_count == 2
-
-
-def test_a_constant_metric_that_changes_gets_a_new_model() -> None:
-    cache = CachedModel(2, periods=())
-    cache.update(hourly(np.zeros(30)))
-    assert cache.update(hourly(np.r_[np.zeros(30), 1.0])).deviation.min() > 0
-
-
-def test_a_season_is_found_although_no_window_holds_two_cycles() -> None:
-    series = hourly(daily(76))
-    cache = CachedModel(3)
-    for end in range(47, 77, 4):
-        cache.update(series.between(START + (end - 47) * HOUR, START + end * HOUR))
-    assert cache.fit_count == 2
-    assert cache.model is not None
-    assert cache.model.periods == (24,)
-
-
-def test_a_forecast_that_is_requested_repeatedly_is_scored_once() -> None:
-    values = ar1(100, 0.5, 14)
-    cache = CachedModel(1, periods=())
-    for _ in range(10):
-        before = cache.update(hourly(values))
-    after = cache.update(hourly(np.r_[values, 4.0]).between(START + HOUR, math.inf))
-    assert len(after.scores) == len(before.scores) + 1
-    assert cache.fit_count == 1

@@ -96,8 +96,12 @@ def test_the_rank_test_finds_a_clear_slope_despite_an_outlier() -> None:
     values = 0.2 * np.arange(60.0) + ar1(60, 0.0, 4)
     values[50] = -500.0
     assert mann_kendall(positions, values).probability_rising > 0.999
-    assert find_trend(minutes(values + 1_000)).test == "mannKendall"
     assert find_trend(minutes(values + 1_000)).direction == "increasing"
+
+
+def test_heavy_tails_that_are_no_outliers_get_the_rank_test() -> None:
+    errors = np.random.default_rng(1).random(300) < 0.08
+    assert find_trend(minutes(errors)).test == "mannKendall"
 
 
 def test_a_season_is_no_trend() -> None:
