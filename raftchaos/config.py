@@ -73,6 +73,8 @@ class PeerSettings:
     """The host at which other peers reach this one. The default is the host of `listen`."""
     label: dict[str, str] = field(default_factory=dict)
     """The peer's labels, such as `{"zone": "eu-1"}`. The name is singular to match the `--label` flag."""
+    objective: dict[str, float] = field(default_factory=dict)
+    """The upper limits with which insights compare forecasts, by metric, such as `{"latency_p95": 300}`."""
     environment: str = ""
     """If set, the peer accepts only experiments that name this environment."""
     join: str | None = None
@@ -158,6 +160,7 @@ def peer_settings(
         UsageError: A value is invalid.
     """
     from raftchaos.model.notifiers import notifier_settings
+    from raftchaos.model.recorded_metrics import parse_objectives
 
     entries = (*(config or {}).items(), *flags.items())
     values = {key: value for key, value in entries if value not in (None, "", (), [])}
@@ -171,6 +174,7 @@ def peer_settings(
     converters: dict[str, Callable[[Any], object]] = {
         **{key: absolute_path for key, type_name in _TYPE_NAMES_BY_KEY.items() if type_name.startswith("Path")},
         "label": _parse_labels,
+        "objective": parse_objectives,
         "proxies": _parse_proxies,
         "metrics-allow": tuple,
         "notifiers": notifier_settings,
@@ -399,6 +403,8 @@ def _check_keys(data: Mapping[str, Any], origin: Origin, problems: Problems) -> 
             problems.add(origin, (key,), format_value(value), WrongType("a list of networks"))
         elif key == "label" and not isinstance(value, dict | list):
             problems.add(origin, (key,), format_value(value), WrongType("a mapping such as {zone: eu-1}"))
+        elif key == "objective" and not isinstance(value, dict | list):
+            problems.add(origin, (key,), format_value(value), WrongType("a mapping such as {latency_p95: 300}"))
         elif key == "proxies":
             _check_proxies(value, origin, problems)
         elif key == "notifiers":

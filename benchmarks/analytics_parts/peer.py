@@ -1,7 +1,7 @@
 """Measure whether model fitting in the analyst disturbs its peer.
 
 Three real peers run on loopback, each with two days of per-minute data. Their analysts fit continuously, because they
-are asked for horizons that no cached model has. The benchmark compares this with idle peers: the latency of `GET
+are asked for one forecast after another. The benchmark compares this with idle peers: the latency of `GET
 /api/v1/status`, the lateness of the Raft timer that drives heartbeats and elections
 (`raftchaos_raft_tick_late_seconds`), and whether the term changed.
 """

@@ -30,6 +30,7 @@ from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.timeparse import parse_time_option
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
 from raftchaos.errors import UsageError
+from raftchaos.model.api.analytics import NoInsightReason
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -42,7 +43,12 @@ _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes
 """Labels that explain why a component of the health score has no data. Other components are shown by name alone."""
 _FIRST_ANALYSIS_SECONDS = 130.0
 """How long a peer must record metrics before it has analyzed at least one full minute of them."""
-_MAX_INSIGHT_ROWS = 50
+_NO_INSIGHT_EXPLANATIONS = {
+    NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of steady traffic without faults",
+    NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
+    NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
+    NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
+}
 _DEFAULT_TREND_SECONDS = 3600.0
 _MAX_FORECAST_ROWS = 24
 _MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
@@ -106,26 +112,24 @@ def _no_anomalies_message(response: Anomalies, hours: float) -> str:
 @click.command("insights")
 @client_options
 def insights(peers: str, output: str) -> None:
-    """Show a peer's predictions for its metrics, with recommendations and the accuracy of past predictions.
+    """Show whether traffic, errors, latency and resources will stay within their limits, and what to do if not.
 
     \b
     Example:
       raftchaos analytics insights
     """
     response = call_peer(peers, lambda client: client.insights())
-    rows = table("node", "metric", "time", "predicted", "95 %", "actual", "error", "recommendation")
-    for insight in response.insights[:_MAX_INSIGHT_ROWS]:
-        rows.add_row(
-            escape(response.node),
-            escape(insight.metric),
-            format_utc(insight.due_at),
-            f"{insight.predicted:.4g}",
-            f"{insight.low:.4g} to {insight.high:.4g}",
-            "" if insight.actual is None else f"{insight.actual:.4g}",
-            "" if insight.error_ratio is None else f"{insight.error_ratio:.2f}",
-            escape(insight.recommendation),
-        )
-    _show_table_or_message(output, response, rows, "no predictions yet: they need half an hour of recording")
+    lines = []
+    for insight in response.insights:
+        text = escape(insight.recommendation)
+        lines.append(f"[red]{text}[/]" if insight.status.is_warning else text)
+    for reason, explanation in _NO_INSIGHT_EXPLANATIONS.items():
+        if metrics := [metric for metric in response.missing if response.missing[metric] == reason]:
+            lines.append(escape(f"No insight for {', '.join(metrics)} at {response.node}: {explanation}."))
+    if error_ratios := [insight.error_ratio for insight in response.past if insight.error_ratio is not None]:
+        within_interval = sum(error_ratio <= 1 for error_ratio in error_ratios)
+        lines.append(f"{within_interval} of {len(error_ratios)} past forecasts were within their 95 % interval.")
+    show(output, response, *lines)
 
 
 @click.command("health")

@@ -68,6 +68,12 @@ from raftchaos.network.address import DEFAULT_API
 )
 @click.option("--label", metavar="KEY=VALUE", multiple=True, help="A label that experiments can select; repeatable.")
 @click.option(
+    "--objective",
+    metavar="METRIC=LIMIT",
+    multiple=True,
+    help="An upper limit for insights, such as latency_p95=300 (ms) or error_ratio=0.01; repeatable.",
+)
+@click.option(
     "--environment",
     metavar="NAME",
     help="Accept only experiments whose spec says `environment: NAME`, such as prod; default: any.",

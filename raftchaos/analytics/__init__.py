@@ -10,6 +10,8 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `incident_detector` runs those detectors on each completed minute of a recording.
 - `trends` tests for trends and finds change points, allowing for autocorrelation.
 - `forecasts` decomposes a series with STL and forecasts it with ARIMA.
+- `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
+- `insights` compares forecasts with limits, and recommends what to do.
 - `relations` estimates the impact of an experiment, with confidence intervals.
 - `engine` is the facade that offers all of these analyses for one recording.
 - `analyst` runs the engine in a child process of the peer, the *analyst*.

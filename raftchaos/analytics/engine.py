@@ -3,45 +3,35 @@
 A *recording* (`ChaosAnalytics`) stores the metrics at several resolutions, and keeps the finer ones for a shorter time.
 This module selects the time range and the *step* (the seconds per value) to read, and passes the resulting series to
 the subpackages that do the statistics.
-
-An *insight* is a forecast for half an hour ahead, together with a recommendation. It is *pending* until that half hour
-has passed and the actual value is known, and is then *due*. A *task* is one execution of a chaos experiment, and its
-*impact* is the change in latency and errors that its faults caused.
 """
 
 from __future__ import annotations
 
 import contextlib
 import math
-from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, NamedTuple
+import operator
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.forecasts.decomposition import decompose, periods_in_steps
-from raftchaos.analytics.forecasts.model_cache import CachedModel
-from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast, to_insight, with_outcome
+from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, decompose_metric, forecast_metric
+from raftchaos.analytics.history import History
 from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
-from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS
+from raftchaos.analytics.insights.assessment import assess_all
+from raftchaos.analytics.insights.tracker import InsightTracker
+from raftchaos.analytics.recording.buckets import RESOLUTIONS
 from raftchaos.analytics.recording.events import MAX_TIMESTAMP
-from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.analytics.recording.metrics import value_bounds
+from raftchaos.analytics.recording.faults import KnownFault, TimeRange
+from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.relations.baseline import TimeRange, baseline_start, find_disturbances, mask_disturbances
+from raftchaos.analytics.relations.baseline import baseline_start, find_disturbances, mask_disturbances
 from raftchaos.analytics.relations.control_groups import ControlGroups
 from raftchaos.analytics.relations.impact import impact_by_control, impact_by_time
 from raftchaos.analytics.series import Series
 from raftchaos.analytics.trends.trend import find_trend
-from raftchaos.core.ports.analyst_report import (
-    FORECAST_FAILURE_REASONS,
-    FORECAST_METRICS,
-    MODEL_FIT_FAILED,
-    TOO_FEW_MINUTES,
-    TOO_MANY_GAPS,
-    LatestComponents,
-)
 from raftchaos.core.stats.health import compute_health
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
@@ -54,21 +44,13 @@ from raftchaos.model.api.analytics import (
     MetricSeries,
     Trend,
 )
+from raftchaos.model.recorded_metrics import parse_objectives
 
 MINUTE: Final = 60
 HEALTH_WINDOW_SECONDS: Final = 300.0
 """The health score covers this much of the most recent data."""
 DAY: Final = 86_400.0
-MIN_FORECAST_MINUTES: Final = 30
-"""A metric needs this many recorded minutes before it is forecast."""
-HORIZON_MINUTES: Final = 30
-"""The horizon of insights, and the default horizon of forecasts."""
-MAX_INSIGHTS: Final = 500
-"""The maximum number of pending insights that are kept. The same limit applies separately to due insights."""
-COMPONENT_STEP: Final = 300
-"""Seconds per step of `latest_components`. It is fixed, since a count per step would change with the step's length."""
-MAX_CACHED_MODELS: Final = 32
-"""The size of the model cache, which has one entry per metric and horizon."""
+DEFAULT_HORIZON_MINUTES: Final = 30
 LATENCY_METRICS: Final = ("latency_p50", "latency_p95", "latency_p99")
 DEFAULT_IMPACT_METRICS: Final = ("latency_p95", "error_ratio")
 _MIN_BASELINE_SECONDS: Final = 600.0
@@ -90,28 +72,43 @@ class ImpactWindow(NamedTuple):
 class AdvancedAnalyticsEngine:
     """Detects anomalies, finds trends, forecasts metrics and estimates impact in one recording.
 
-    Times are in seconds since the epoch. Anomalies and forecasts are based on whole minutes.
+    Times are in seconds since the epoch. Trends, decompositions, forecasts and insights leave out the traffic that
+    registered faults affected, and report counts per minute.
     """
 
-    def __init__(self, analytics: ChaosAnalytics, node: str = "") -> None:
-        """Analyze the recording `analytics`. `node` names the node that recorded it, for use in the results."""
+    def __init__(
+        self,
+        analytics: ChaosAnalytics,
+        node: str = "",
+        *,
+        objectives: Mapping[str, float] | None = None,
+        run_analysis: Callable[..., Any] = operator.call,
+    ) -> None:
+        """Create the engine of a recording.
+
+        Args:
+            analytics: The recording.
+            node: The name of the node that recorded it, for use in the results.
+            objectives: Upper limits for insights by metric, such as `{"latency_p95": 300}`.
+            run_analysis: Calls a function that needs statsmodels with the given arguments, by default in this process.
+
+        Raises:
+            UsageError: An objective is invalid.
+        """
         self.analytics = analytics
         self.control_groups = ControlGroups()
         """The last hour of request outcomes, split into requests that got a fault and those that did not."""
         self._incident_detector = IncidentDetector(analytics, node)
-        self._models: dict[tuple[str, int], CachedModel] = {}
+        self.insight_tracker = InsightTracker(parse_objectives(objectives or {}))
+        """The current and past insights, and the reason why a metric has none."""
+        self._affected_periods = AffectedPeriods(analytics)
+        self._run_analysis = run_analysis
         self._usual_latency_ms = math.nan
         # When the usual latency was last computed, in minutes since the epoch.
         self._usual_latency_minute = -1
-        self._pending_insights: list[Insight] = []
-        self._due_insights: deque[Insight] = deque(maxlen=MAX_INSIGHTS)
-        self.failures: dict[str, str] = {}
-        """The error message of each metric whose latest forecast failed."""
-        self.failure_counts = dict.fromkeys(FORECAST_FAILURE_REASONS, 0)
-        """Counts of the insights that could not be generated and the models that could not be fitted, by reason."""
 
     def register_faults(self, faults: Iterable[KnownFault]) -> None:
-        """Register active or past faults, so that the anomalies they explain count as expected.
+        """Register active or past faults, so that analyses leave them out and their anomalies count as expected.
 
         Only the most recent faults are kept.
         """
@@ -145,109 +142,98 @@ class AdvancedAnalyticsEngine:
         """
         if step is None:
             start = self.clamp_start(start, end)
-        return to_metric_series(self.analytics.series(metric, start, end, step or self.finest_step(start)), start)
+        return to_metric_series(
+            self.analytics.series(metric, start, end, step or self.analytics.finest_step(start)), start
+        )
 
-    def analyze_trend(self, metric: str, start: float, end: float) -> Trend:
-        """Return the trend of a metric from `start` to `end`. See `find_trend` for the method.
+    def history(self) -> History:
+        """Return the recording without the traffic that the faults have affected so far."""
+        return History(self.analytics, self._affected_periods.measure())
+
+    def analyze_trend(self, metric: str, start: float, end: float, step: int | None = None) -> Trend:
+        """Return the trend of a metric. See `decompose` for the arguments, and `find_trend` for the method.
 
         Raises:
             NotFound: The metric is unknown. The error lists the known metrics.
             UsageError: The range is invalid, for example because it ends before it starts.
         """
-        start = self.clamp_start(start, end)
-        return find_trend(self.analytics.series(metric, start, end, self.finest_step(start)), metric)
+        # A slope can be estimated across gaps of any length.
+        series = self.history().prepare(metric, self.clamp_start(start, end), end, step, max_missing_share=1.0)
+        trend: Trend = self._run_analysis(find_trend, series, metric)
+        return trend
 
     def decompose(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
     ) -> Decomposition:
-        """Split a metric into trend, seasons and remainder with STL or MSTL. Times with faults are included.
+        """Split a metric into trend, seasons and remainder with STL or MSTL. Faults appear only in the remainder.
 
         Args:
             metric: The name of a recorded metric.
             start: The start of the range in seconds since the epoch.
             end: The end of the range. An incomplete last step is left out.
-            step: Seconds per reading. The default is a minute, or the finest step that is still stored for `start`.
+            step: Seconds per reading. By default it is chosen from the data.
             periods: The lengths of the seasons in seconds. By default they are detected.
 
         Raises:
             NotFound: The metric is unknown.
-            UsageError: The series has too many gaps, or is too short; the message gives the length that is needed.
+            UsageError: The series is too short; the message gives the length that is needed.
         """
-        start = self.clamp_start(start, end)
-        step = step or max(MINUTE, self.finest_step(start))
-        series = self.analytics.series(metric, start, end, step, whole=True).between(
-            0, self.analytics.complete_until(step)
+        history = self.history()
+        series = history.prepare(metric, self.clamp_start(start, end), end, step)
+        result: Decomposition = self._run_analysis(
+            decompose_metric, metric, series, history.raw(metric, series), periods
         )
-        return to_decomposition(metric, decompose(series, periods_in_steps(periods, step)))
+        fault_periods = ((since, until) for since, until in history.excluded if until > result.start and since < end)
+        return replace(result, fault_periods=tuple(fault_periods))
 
-    def latest_components(self) -> dict[str, LatestComponents]:
-        """Decompose the last week of each metric in `FORECAST_METRICS`, and return the components of the last step.
+    def forecast(
+        self,
+        metric: str,
+        horizon: int = DEFAULT_HORIZON_MINUTES,
+        *,
+        start: float | None = None,
+        end: float | None = None,
+        step: int | None = None,
+        periods: Sequence[float] = (),
+    ) -> Forecast:
+        """Forecast what a metric would be without faults, for `horizon` minutes after `end`.
 
-        A step lasts five minutes. A metric is left out if its series is too short, has too many gaps, or has no reading
-        in the last step.
-        """
-        end = self.analytics.complete_until(COMPONENT_STEP)
-        latest = {}
-        for metric in FORECAST_METRICS:
-            try:
-                decomposition = self.decompose(metric, end - limits.DECOMPOSITION_SECONDS, end, COMPONENT_STEP)
-            except UsageError:
-                continue
-            observed = decomposition.observed[-1]
-            remainder = decomposition.remainder[-1]
-            is_current = decomposition.start + len(decomposition.trend) * COMPONENT_STEP >= end
-            if is_current and observed is not None and remainder is not None:
-                seasonal = math.fsum(season.values[-1] for season in decomposition.seasons)
-                latest[metric] = LatestComponents(observed, decomposition.trend[-1], seasonal, remainder)
-        return latest
-
-    def forecast(self, metric: str, horizon: int = HORIZON_MINUTES) -> Forecast:
-        """Forecast the next `horizon` minutes of a metric. The model is cached, and updated with new readings.
+        The other arguments select the history, as for `decompose`. The default is the last week.
 
         Raises:
             NotFound: The metric is unknown.
-            UsageError: There are too few readings, or the horizon is invalid.
+            UsageError: There are too few readings, they ended too long ago, or the horizon is invalid.
         """
-        cached = self._cached_model(metric, horizon)
-        prediction = cached.update(self._forecast_history(metric))
-        assert cached.model is not None
-        return to_forecast(metric, cached.model, prediction, value_bounds(metric))
+        if horizon < 1:
+            raise UsageError(f"found a horizon of {horizon} minutes, expected at least 1")
+        complete_until = max(0, self.analytics.complete_until(1))
+        end = complete_until if end is None else min(_validate_timestamp(end), complete_until)
+        start = self.clamp_start(end - limits.DECOMPOSITION_SECONDS if start is None else start, end)
+        series = self.history().prepare(metric, start, end, step, min_step=MIN_FORECAST_STEP)
+        if series.reading_count < MIN_FORECAST_READINGS:
+            raise UsageError(
+                f"found {series.reading_count} readings of {metric} without faults, "
+                f"but a forecast needs at least {MIN_FORECAST_READINGS}",
+                hint="try again after five minutes of steady traffic",
+            )
+        if end - series.end > len(series) * series.step:
+            raise UsageError(
+                f"the last reading of {metric} without faults is {(end - series.end) / MINUTE:.0f} minutes old, "
+                "which is longer than its whole history",
+                hint="try again after five minutes of steady traffic",
+            )
+        forecast: Forecast = self._run_analysis(forecast_metric, metric, series, end, horizon * MINUTE, periods)
+        return forecast
 
     def generate_insights(self) -> list[Insight]:
-        """Forecast the metrics in `FORECAST_METRICS` half an hour ahead, and return the insights, most urgent first.
+        """Compare the forecasts of traffic, errors, latency and resources with their limits, most urgent first.
 
-        Metrics with too little data are omitted, and `failures` gives the reason. Each insight is stored. Once it is
-        due, the `insights` method reports how accurate it was.
+        Metrics with too little data are omitted; `insight_tracker.missing` gives the reasons.
         """
-        self._evaluate_due_insights()
-        new_insights = []
-        for metric in FORECAST_METRICS:
-            cached = self._cached_model(metric, HORIZON_MINUTES)
-            failure_reason = TOO_FEW_MINUTES
-            previous_fit_count = cached.fit_count
-            try:
-                history = self._forecast_history(metric)
-                failure_reason = TOO_MANY_GAPS
-                prediction = cached.update(history)
-            except UsageError as error:
-                self.failures[metric] = error.message
-                self.failure_counts[failure_reason] += 1
-                continue
-            if cached.model is not None and cached.fit_count > previous_fit_count:
-                self.failure_counts[MODEL_FIT_FAILED] += len(cached.model.failures)
-            self.failures.pop(metric, None)
-            new_insights.append(
-                to_insight(metric, prediction, limit=RESOURCE_LIMITS.get(metric), bounds=value_bounds(metric))
-            )
-        self._pending_insights = [*self._pending_insights, *new_insights][-MAX_INSIGHTS:]
-        return sorted(new_insights, key=lambda insight: -(insight.crossing_probability or 0.0))
-
-    def insights(self) -> list[Insight]:
-        """Return all stored insights, newest first. Those that are due include their actual outcome."""
-        self._evaluate_due_insights()
-        return sorted(
-            [*self._pending_insights, *self._due_insights], key=lambda insight: (-insight.made_at, insight.metric)
-        )
+        history = self.history()
+        self.insight_tracker.check_due(history)
+        self.insight_tracker.update(self._run_analysis(assess_all, self.insight_tracker.subjects(history)))
+        return self.insight_tracker.current
 
     # ---- Impact
 
@@ -281,9 +267,14 @@ class AdvancedAnalyticsEngine:
     def impact_window(self, start: float, end: float, faults: Iterable[TimeRange]) -> ImpactWindow:
         """Choose the range and the step for estimating the impact of faults from `start` to `end`."""
         disturbances = find_disturbances(
-            [*self._fault_intervals(), *((fault_start, fault_end) for fault_start, fault_end in faults)], start, end
+            [
+                *self.analytics.faults.intervals(self.analytics.present),
+                *((fault_start, fault_end) for fault_start, fault_end in faults),
+            ],
+            start,
+            end,
         )
-        stored_step = self.finest_step(start - max(_MIN_BASELINE_SECONDS, end - start))
+        stored_step = self.analytics.finest_step(start - max(_MIN_BASELINE_SECONDS, end - start))
         # A short task needs a finer step, so that whole steps fit between its start and its end.
         step = max(5 if end - start < MINUTE else 10, stored_step)
         baseline_seconds = max(_MIN_BASELINE_SECONDS, end - start, _MIN_BASELINE_STEPS * step)
@@ -339,20 +330,6 @@ class AdvancedAnalyticsEngine:
 
     # ---- Helpers
 
-    def _fault_intervals(self) -> list[TimeRange]:
-        """Return the intervals in which the recorded faults were active."""
-        present = self.analytics.present
-        return [(fault.start, present if fault.end is None else fault.end) for fault in self.analytics.faults]
-
-    def _cached_model(self, metric: str, horizon: int) -> CachedModel:
-        """Return the model for a metric and horizon from the LRU cache, and create it if it is missing."""
-        key = (metric, horizon)
-        cached = self._models.pop(key, None) or CachedModel(horizon)
-        self._models[key] = cached
-        while len(self._models) > MAX_CACHED_MODELS:
-            del self._models[next(iter(self._models))]
-        return cached
-
     def clamp_start(self, start: float, end: float) -> float:
         """Return `start`, or the beginning of the recording if that is later. The result is not moved past `end`.
 
@@ -362,58 +339,6 @@ class AdvancedAnalyticsEngine:
             UsageError: `start` or `end` is not a time in seconds since the epoch.
         """
         return max(_validate_timestamp(start), min(self.analytics.start_time, _validate_timestamp(end)))
-
-    def finest_step(self, start: float) -> int:
-        """Return the step of the finest resolution that still stores the time `start`."""
-        age = self.analytics.present - start
-        return next((ring.step for ring in RESOLUTIONS if age <= ring.step * ring.size + MINUTE), RESOLUTIONS[-1].step)
-
-    def _forecast_history(self, metric: str) -> Series:
-        """Return the completed, fault-free minutes of the last two days. Raise UsageError if there are too few."""
-        end = self.analytics.complete_until(MINUTE)
-        start = max(math.floor(self.analytics.start_time / MINUTE) * MINUTE, end - 2 * DAY)
-        return require_forecast_history(
-            metric, self.mask_faults(metric, self.analytics.series(metric, start, max(start, end), MINUTE, whole=True))
-        )
-
-    def mask_faults(self, metric: str, series: Series) -> Series:
-        """Replace the readings that faults affected with gaps, so that a forecast does not learn from them.
-
-        Gauges, such as disk usage, are returned unchanged: even if a fault filled the disk, the space is really in use.
-
-        Raises:
-            UsageError: Faults affected more than a third of the readings, or they affected the latest reading, from
-                which a forecast would have to continue.
-        """
-        if metric in GAUGES:
-            return series
-        # These helpers ignore the faults within a given range. An empty range at infinity makes them use all faults.
-        disturbances = find_disturbances(self._fault_intervals(), math.inf, math.inf)
-        masked = mask_disturbances(series, disturbances, math.inf, math.inf)
-        affected = np.isfinite(series.values) & np.isnan(masked.values)
-        is_latest_affected = affected[-1:].any()
-        if is_latest_affected or 3 * affected.sum() > len(affected):
-            raise UsageError(
-                f"cannot forecast {metric}: faults affected {affected.sum()} of {len(affected)} minutes; "
-                "a forecast needs at least two thirds of the minutes, including the latest one, to be free of faults",
-                hint="try again a few minutes after the last fault",
-            )
-        return masked
-
-    def _evaluate_due_insights(self) -> None:
-        """Compare the insights that have become due with the recorded values."""
-        complete_until = self.analytics.complete_until(MINUTE)
-        still_pending = []
-        for insight in self._pending_insights:
-            if insight.due_at + MINUTE > complete_until:
-                still_pending.append(insight)
-                continue
-            values = self.analytics.series(
-                insight.metric, insight.due_at, insight.due_at + MINUTE, MINUTE, whole=True
-            ).values
-            if len(values) and math.isfinite(values[0]):
-                self._due_insights.append(with_outcome(insight, float(values[0])))
-        self._pending_insights = still_pending
 
     def _mean(self, metric: str, start: float, end: float) -> float:
         values = self.analytics.series(metric, max(0.0, start), end, MINUTE).values
@@ -437,14 +362,10 @@ class AdvancedAnalyticsEngine:
         minute = math.floor(present / MINUTE)
         if self._usual_latency_minute != minute:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
-            latency_series = self.analytics.series(
-                "latency_p95", start, max(start, present - HEALTH_WINDOW_SECONDS), 5 * MINUTE
-            )
-            undisturbed = mask_disturbances(
-                latency_series, find_disturbances(self._fault_intervals(), math.inf, math.inf), math.inf, math.inf
-            ).values
-            finite = undisturbed[np.isfinite(undisturbed)]
-            self._usual_latency_ms = float(np.median(finite)) if len(finite) else math.nan
+            end = max(start, present - HEALTH_WINDOW_SECONDS)
+            excluded = self._affected_periods.measure()
+            readings = self.analytics.series("latency_p95", start, end, 5 * MINUTE, excluded=excluded).readings
+            self._usual_latency_ms = float(np.median(readings)) if len(readings) else math.nan
             self._usual_latency_minute = minute
         return self._usual_latency_ms
 
@@ -468,7 +389,7 @@ def _validate_timestamp(at: float) -> float:
 
 def to_metric_series(series: Series, start: float) -> MetricSeries:
     """Convert a series to its API type, with None for gaps. `start` is used only if the series is empty."""
-    values = tuple(value if math.isfinite(value) else None for value in series.values.tolist())
+    values = series.optional_values()
     return MetricSeries(float(series.times[0]) if values else start, series.step, values)
 
 
@@ -485,17 +406,6 @@ def impacts_by_time(
             masked = mask_disturbances(series, disturbances, start, end)
             estimates.append(impact_by_time(metric, "ms" if metric in LATENCY_METRICS else "", masked, start, end))
     return estimates
-
-
-def require_forecast_history(metric: str, series: Series) -> Series:
-    """Return a series of minutes if it is long enough to forecast from, and raise UsageError otherwise."""
-    recorded_minutes = int(np.isfinite(series.values).sum())
-    if recorded_minutes < MIN_FORECAST_MINUTES:
-        raise UsageError(
-            f"found {recorded_minutes} minutes of {metric}, but a forecast needs at least {MIN_FORECAST_MINUTES}",
-            hint="try again when enough has been recorded",
-        )
-    return series
 
 
 def _nan_as_lowest(value: float) -> float:

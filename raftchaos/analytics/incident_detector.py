@@ -24,8 +24,8 @@ from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.series import Floats
-from raftchaos.core.ports.analyst_report import EXHAUSTIBLE_RESOURCES
 from raftchaos.model.api.analytics import Anomaly
+from raftchaos.model.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint
 
 MINUTE: Final = 60
 CASCADE_STEP_SECONDS: Final = 10
@@ -114,7 +114,7 @@ class IncidentDetector:
             )
         request_counts = self._request_counts(start, end)
         self._error_detectors = {
-            endpoint: self._error_detectors.get(endpoint) or ErrorRateDetector(_with_endpoint("error_ratio", endpoint))
+            endpoint: self._error_detectors.get(endpoint) or ErrorRateDetector(with_endpoint("error_ratio", endpoint))
             for endpoint in request_counts
         }
         for index in range(round((end - start) / MINUTE)):
@@ -140,7 +140,7 @@ class IncidentDetector:
             if metric.startswith("events.") and metric not in CLUSTER_EVENT_METRICS
         ]
         endpoint_by_metric = {
-            _with_endpoint("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest_endpoints()]
+            with_endpoint("latency_p95", endpoint): endpoint for endpoint in ["", *self._analytics.busiest_endpoints()]
         }
         self._count_detectors = {
             name: self._count_detectors.get(name) or CountDetector(name)
@@ -161,8 +161,8 @@ class IncidentDetector:
             return {}
         counts = {}
         for endpoint in ["", *self._analytics.busiest_endpoints()]:
-            requests = self._analytics.series(_with_endpoint("requests", endpoint), start, end, step).values
-            error_ratios = self._analytics.series(_with_endpoint("error_ratio", endpoint), start, end, step).values
+            requests = self._analytics.series(with_endpoint("requests", endpoint), start, end, step).values
+            error_ratios = self._analytics.series(with_endpoint("error_ratio", endpoint), start, end, step).values
             counts[endpoint] = (np.nan_to_num(error_ratios * requests), np.nan_to_num(requests))
         return counts
 
@@ -186,7 +186,3 @@ class IncidentDetector:
     def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:
             yield from self.incidents.observe(signal, self._analytics.faults, node=self.node, service=service)
-
-
-def _with_endpoint(metric: str, endpoint: str) -> str:
-    return f'{metric}{{endpoint="{endpoint}"}}' if endpoint else metric

@@ -56,6 +56,25 @@ class Series:
     def __len__(self) -> int:
         return len(self.times)
 
+    @property
+    def end(self) -> float:
+        """The end of the last interval. The series must not be empty."""
+        return float(self.times[-1] + self.step)
+
+    @property
+    def readings(self) -> Floats:
+        """The values without the gaps."""
+        return self.values[np.isfinite(self.values)]
+
+    @property
+    def reading_count(self) -> int:
+        """The number of values that are not gaps."""
+        return len(self.readings)
+
+    def optional_values(self) -> tuple[float | None, ...]:
+        """Return the values with None for each gap, as JSON needs them."""
+        return tuple(value if math.isfinite(value) else None for value in self.values.tolist())
+
     def between(self, start: float, end: float) -> Series:
         """Return the part of the series whose intervals begin in [start, end). It may be empty."""
         first, last = np.searchsorted(self.times, [start, end])

@@ -19,6 +19,7 @@ at `loader`.
 - `catalog_text` describes faults for users, and `cron` computes when a schedule is due.
 - `load_parameters`, `kubelet_probes`, `notifiers`, `proxy_statistics` and `sse` are small definitions that several
   other packages share.
+- `recorded_metrics` has the names, units and objectives of the metrics that a peer records.
 - `safe_regex` and `json_paths` match the patterns and queries that users write, in bounded time.
 - `unsupported_formats` recognizes the documents of tools that raftchaos cannot import.
 """

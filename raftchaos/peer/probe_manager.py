@@ -121,7 +121,7 @@ class Monitoring:
         self._peer = peer
         self._bucket_listener = on_bucket
         self._live_events = LiveEvents(counters)
-        self.analyst = AnalystProcess(data_dir, settings.name, clock)
+        self.analyst = AnalystProcess(data_dir, settings.name, clock, settings.objective)
         self.health = NodeHealth(settings.name, data_dir, clock=clock, analyst=self.analyst, reverting=reverting)
         policy = _probe_policy(settings)
         self.probes = ProbeProcess(clock, policy, self._on_probe_result)

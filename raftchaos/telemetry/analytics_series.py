@@ -1,29 +1,20 @@
 """The metric families for the analyst's latest report, the node's health score and the cluster's events.
 
-The *analyst* is the child process that detects anomalies and makes forecasts. An *insight* is a forecast for half an
-hour ahead. An insight is *pending* until that half hour has passed, and *due* afterward, when it can be compared with
-the actual value.
-
 A *family* is a Prometheus metric with all of its series. The `catalogue` package declares and describes each one.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from itertools import product
 
-from raftchaos.core.ports.analyst_report import (
-    COMPONENTS,
-    EXHAUSTIBLE_RESOURCES,
-    FORECAST_FAILURE_REASONS,
-    FORECAST_METRICS,
-    AnalystReport,
-)
+from raftchaos.core.ports.analyst_report import COMPONENTS, AnalystReport
 from raftchaos.core.stats.health import TOTAL
 from raftchaos.core.stats.histogram import LogHistogram
-from raftchaos.model.api.analytics import AnomalyType, HealthScore
-from raftchaos.telemetry.catalogue.analytics import HEALTH_COMPONENTS, SEVERITIES
+from raftchaos.model.api.analytics import AnomalyType, HealthScore, NoInsightReason
+from raftchaos.model.recorded_metrics import FORECAST_METRICS, base_name
+from raftchaos.telemetry.catalogue.analytics import HEALTH_COMPONENTS, INSIGHT_VALUES, SEVERITIES
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.families import Family, by_label, family, histogram_from_ms, unlabeled
 
@@ -58,28 +49,35 @@ def _forecast_families(report: AnalystReport) -> Iterator[Family]:
     yield unlabeled("raftchaos_forecast_coverage_ratio", report.forecast_coverage)
     yield by_label(
         "raftchaos_forecast_failures_total",
-        {reason: report.forecast_failures.get(reason, 0) for reason in FORECAST_FAILURE_REASONS},
+        {reason: report.forecast_failures.get(reason, 0) for reason in map(str, NoInsightReason)},
     )
     due_insights = report.due_insights.items()
     yield _by_metric(
         "raftchaos_forecast_predicted",
-        FORECAST_METRICS,
         {metric: insight.predicted for metric, insight in due_insights},
     )
-    yield _by_metric(
-        "raftchaos_forecast_lower", FORECAST_METRICS, {metric: insight.low for metric, insight in due_insights}
-    )
-    yield _by_metric(
-        "raftchaos_forecast_upper", FORECAST_METRICS, {metric: insight.high for metric, insight in due_insights}
-    )
-    yield _by_metric(
-        "raftchaos_forecast_actual", FORECAST_METRICS, {metric: insight.actual for metric, insight in due_insights}
-    )
-    # The probability that each resource will be exhausted within half an hour.
-    crossing_probabilities = {
-        metric: insight.crossing_probability for metric, insight in report.pending_insights.items()
-    }
-    yield _by_metric("raftchaos_forecast_crossing_probability", EXHAUSTIBLE_RESOURCES, crossing_probabilities)
+    yield _by_metric("raftchaos_forecast_lower", {metric: insight.low for metric, insight in due_insights})
+    yield _by_metric("raftchaos_forecast_upper", {metric: insight.high for metric, insight in due_insights})
+    yield _by_metric("raftchaos_forecast_actual", {metric: insight.actual for metric, insight in due_insights})
+    probabilities: dict[str, float] = {}
+    for insight in report.insights:
+        metric = base_name(insight.metric)
+        probabilities[metric] = max(insight.crossing_probability, probabilities.get(metric, 0.0))
+    yield _by_metric("raftchaos_forecast_crossing_probability", probabilities)
+    yield _insight_family(report)
+
+
+def _insight_family(report: AnalystReport) -> Family:
+    """Return the family with the values of each forecast metric's current insight."""
+    values: dict[tuple[str, ...], float] = {}
+    for insight in report.insights:
+        values[insight.metric, "current"] = insight.current
+        values[insight.metric, "predicted"] = insight.predicted
+        values[insight.metric, "lower"] = insight.low
+        values[insight.metric, "upper"] = insight.high
+        values[insight.metric, "limit"] = insight.limit.value
+    label_sets = product(FORECAST_METRICS, INSIGHT_VALUES)
+    return family("raftchaos_insight", [(labels, values.get(labels, math.nan)) for labels in label_sets])
 
 
 def _decomposition_family(report: AnalystReport) -> Family:
@@ -91,6 +89,8 @@ def _decomposition_family(report: AnalystReport) -> Family:
     return family("raftchaos_decomposition", samples)
 
 
-def _by_metric(name: str, metrics: Sequence[str], values: Mapping[str, float | None]) -> Family:
-    """Return the family `name`, with a series for each of the forecast `metrics`. A missing value becomes NaN."""
-    return by_label(name, {metric: math.nan if (value := values.get(metric)) is None else value for metric in metrics})
+def _by_metric(name: str, values: Mapping[str, float | None]) -> Family:
+    """Return the family `name`, with a series for each forecast metric. A missing value becomes NaN."""
+    return by_label(
+        name, {metric: math.nan if (value := values.get(metric)) is None else value for metric in FORECAST_METRICS}
+    )

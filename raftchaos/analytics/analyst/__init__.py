@@ -11,5 +11,6 @@ runs in the main process. The two processes exchange framed messages over a sock
 restarts it when it exits. Neither module imports numpy.
 
 In the analyst, `__main__` lowers the priority of the process, `loop` reads the socket and runs the timers, and
-`service` handles the messages.
+`service` handles the messages. `insight_updater` schedules the forecasts, and `statistics_process` runs statsmodels in
+a short-lived child process.
 """

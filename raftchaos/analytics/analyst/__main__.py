@@ -15,6 +15,7 @@ import signal
 from pathlib import Path
 
 from raftchaos.analytics.analyst.niceness import lower_own_priority
+from raftchaos.model.recorded_metrics import parse_objectives
 from raftchaos.system import portability
 
 
@@ -24,13 +25,14 @@ def main() -> int:
     parser.add_argument("--socket", required=True, type=int, help="file descriptor of an open, connected socket")
     parser.add_argument("--data-dir", required=True, type=Path)
     parser.add_argument("--node", required=True)
+    parser.add_argument("--objective", action="append", default=[], metavar="METRIC=LIMIT")
     arguments = parser.parse_args()
     prepare()
     # Import the loop, and with it numpy, only after lowering the priority. The import takes seconds of CPU time, which
     # the main process may need for a Raft election.
     from raftchaos.analytics.analyst.loop import run
 
-    return run(arguments.socket, arguments.data_dir, arguments.node)
+    return run(arguments.socket, arguments.data_dir, arguments.node, parse_objectives(arguments.objective))
 
 
 def prepare() -> None:

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import select
 import socket
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -30,7 +31,7 @@ HOST_SAMPLE_INTERVAL_SECONDS: Final = 10.0
 _READ_BYTES: Final = 65_536
 
 
-def run(socket_number: int, data_dir: Path, node: str) -> int:
+def run(socket_number: int, data_dir: Path, node: str, objectives: Mapping[str, float]) -> int:
     """Serve the main process until it disconnects, then save the recorded metrics and return the exit code.
 
     `socket_number` is the file descriptor of a socket that is connected to the main process.
@@ -38,8 +39,8 @@ def run(socket_number: int, data_dir: Path, node: str) -> int:
     logs.set_up_child("analyst")
     clock = SystemClock()
     try:
-        service = AnalystService(data_dir, node, clock)
-        with socket.socket(fileno=socket_number) as sock:
+        service = AnalystService(data_dir, node, clock, objectives)
+        with socket.socket(fileno=socket_number) as sock, contextlib.closing(service):
             try:
                 serve(service, sock, clock, HostSampler(data_dir))
             except FrameError as error:

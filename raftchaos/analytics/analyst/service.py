@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from statistics import median
 from typing import Any, Final
@@ -21,6 +21,7 @@ from typing import Any, Final
 import msgspec
 
 from raftchaos import limits
+from raftchaos.analytics.analyst.insight_updater import InsightUpdater
 from raftchaos.analytics.analyst.protocol import (
     ClusterEvent,
     FaultUpdate,
@@ -30,10 +31,11 @@ from raftchaos.analytics.analyst.protocol import (
     QueryResult,
     TrafficUpdate,
 )
+from raftchaos.analytics.analyst.statistics_process import OnDemandStatistics
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.recording.host_metrics import HostSampler
-from raftchaos.core.ports.analyst_report import AnalystReport, LatestComponents
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import NotFound, RaftchaosError
@@ -54,7 +56,6 @@ from raftchaos.system.clock import Clock
 log = logging.getLogger("raftchaos.analytics")
 
 SAVE_INTERVAL_SECONDS: Final = 60.0
-FORECAST_INTERVAL_SECONDS: Final = 300.0
 CLOCK_JUMP_SECONDS: Final = 60.0
 """A difference of more than this between two consecutive readings of the wall clock counts as a clock jump.
 
@@ -70,28 +71,29 @@ SEVERITY_LABELS: Final = ((2 / 3, "high"), (1 / 3, "medium"), (0.0, "low"))
 class AnalystService:
     """The state and message handlers of one peer's analyst. All methods must be called from the same thread."""
 
-    def __init__(self, folder: Path, node: str, clock: Clock) -> None:
+    def __init__(self, folder: Path, node: str, clock: Clock, objectives: Mapping[str, float] | None = None) -> None:
         """Load the previous recording from `folder`, if any. Raises HostEnvironmentError if it cannot be read."""
         self._folder = folder
         self._clock = clock
         # `_analytics` holds the recording.
         self._analytics = storage.load(folder, clock)
-        self._engine = AdvancedAnalyticsEngine(self._analytics, node)
+        self._statistics = OnDemandStatistics(clock)
+        self._engine = AdvancedAnalyticsEngine(
+            self._analytics, node, objectives=objectives, run_analysis=self._statistics.call
+        )
+        self._insight_updater = InsightUpdater(self._engine)
         self._node = node
         self._started_at = self._last_wall_time = clock.wall()
-        self._saved_at = self._forecast_at = clock.boot()
+        self._saved_at = clock.boot()
         self._counted_ids: set[str] = set()  # The IDs of the engine's incidents that have been counted.
         # The number of incidents for each (type, severity label, whether the anomaly is expected).
         self._anomaly_counts: Counter[tuple[str, str, bool]] = Counter()
-        # The number of insights generated so far.
-        self._predictions = 0
-        # The latest trend, seasonal part and remainder of each metric.
-        self._components: dict[str, LatestComponents] = {}
         self._report = AnalystReport()
         # A histogram of the delays, in milliseconds, from the start of a fault to the detection of its anomaly.
         self._detection_delays = LogHistogram()
         engine = self._engine
         recording = self._analytics
+        tracker = engine.insight_tracker
         common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
             "anomalies": lambda since: Anomalies(
@@ -104,7 +106,9 @@ class AnalystService:
                 decomposition=engine.decompose(**arguments), **common_fields()
             ),
             "forecast": lambda **arguments: ForecastAnswer(forecast=engine.forecast(**arguments), **common_fields()),
-            "insights": lambda: Insights(insights=tuple(engine.insights()), **common_fields()),
+            "insights": lambda: Insights(
+                insights=tuple(tracker.current), past=tuple(tracker.past), missing=tracker.missing, **common_fields()
+            ),
             "impact": lambda **arguments: ImpactAnswer(impact=tuple(engine.impact(**arguments)), **common_fields()),
         }
 
@@ -160,6 +164,11 @@ class AnalystService:
         except RaftchaosError as error:
             log.error("could not save the recording: %s", error)
 
+    def close(self) -> None:
+        """End the child processes."""
+        self._statistics.close()
+        self._insight_updater.close()
+
     # ---- Internals
 
     def _common_fields(self) -> dict[str, Any]:
@@ -189,14 +198,12 @@ class AnalystService:
     def _analyze(self, now: float) -> AnalystReport:
         anomalies = self._engine.get_anomalies(self._started_at - limits.MAX_EVENT_CLOCK_SKEW)
         self._count_new_anomalies(anomalies)
-        if now - self._forecast_at >= FORECAST_INTERVAL_SECONDS:
-            self._forecast_at = now
-            self._predictions += len(self._engine.generate_insights())
-            self._components = self._engine.latest_components()
+        self._statistics.close_if_idle()
+        self._insight_updater.tick(now)
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
-        insights = self._engine.insights()
+        tracker = self._engine.insight_tracker
         # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
-        error_ratios = [insight.error_ratio for insight in insights if insight.error_ratio is not None]
+        error_ratios = [insight.error_ratio for insight in tracker.past if insight.error_ratio is not None]
         return AnalystReport(
             anomalies=tuple((*key, count) for key, count in sorted(self._anomaly_counts.items())),
             max_severity=self._engine.max_severity(),
@@ -207,15 +214,15 @@ class AnalystService:
                 for anomaly in unexplained[:_MAX_REPORTED_ANOMALIES]
             ),
             usual_latency_ms=self._engine.usual_latency(),
-            predictions=self._predictions,
+            predictions=self._insight_updater.insight_count,
             forecast_error=median(error_ratios[:_FORECAST_ERROR_WINDOW] or [math.nan]),
             forecast_coverage=sum(error_ratio <= 1 for error_ratio in error_ratios) / len(error_ratios)
             if error_ratios
             else math.nan,
-            due_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is not None},
-            pending_insights={insight.metric: insight for insight in reversed(insights) if insight.actual is None},
-            components=self._components,
-            forecast_failures=self._engine.failure_counts,
+            due_insights={insight.metric: insight for insight in reversed(tracker.past)},
+            insights=tuple(tracker.current),
+            components=tracker.components,
+            forecast_failures=dict(self._insight_updater.failure_counts),
             dropped_events=self._analytics.dropped,
             detection_delays=self._detection_delays.pack(),
         )

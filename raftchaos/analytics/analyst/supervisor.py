@@ -6,7 +6,7 @@ The *analyst* is the child process that records and analyzes metrics.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 from weakref import WeakValueDictionary
@@ -34,8 +34,9 @@ class AnalystProcess(ChildProcess):
     that it last saved.
     """
 
-    def __init__(self, data_dir: Path, node: str, clock: Clock) -> None:
+    def __init__(self, data_dir: Path, node: str, clock: Clock, objectives: Mapping[str, float] | None = None) -> None:
         command = spawn.python_command("-m", "raftchaos.analytics.analyst", "--data-dir", str(data_dir.absolute()))
+        command += [f"--objective={metric}={limit}" for metric, limit in (objectives or {}).items()]
         super().__init__(
             "analyst",
             [*command, "--node", node],

@@ -1,7 +1,4 @@
-"""Converts predictions and decompositions into the types of the API.
-
-An *insight* is the last step of a forecast, together with a recommendation.
-"""
+"""Converts predictions and decompositions into the types of the API."""
 
 from __future__ import annotations
 
@@ -9,19 +6,15 @@ import math
 from typing import Final
 
 import numpy as np
-from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts import wording
 from raftchaos.analytics.forecasts.decomposition import DecomposedSeries
 from raftchaos.analytics.forecasts.model import ForecastModel, Prediction
 from raftchaos.analytics.forecasts.preparation import PreparedSeries
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint, Insight, Season
+from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint, Season
 
 UNBOUNDED: Final = (-math.inf, math.inf)
-_MAX_ERROR_RATIO: Final = 1e9  # stands for infinity, which JSON cannot express
-# an error this small counts as 0, even if the prediction interval has zero width
-_ROUNDING_ERROR: Final = 1e-12
 
 
 def to_forecast(
@@ -71,52 +64,6 @@ def to_decomposition(metric: str, decomposed: DecomposedSeries) -> Decomposition
         remainder=with_gaps(components.remainder),
         notes=notes,
     )
-
-
-def to_insight(
-    metric: str, prediction: Prediction, *, limit: float | None = None, bounds: tuple[float, float] = UNBOUNDED
-) -> Insight:
-    """Return the last step of a prediction with a recommendation.
-
-    Args:
-        metric: The name of the metric.
-        prediction: Its forecast.
-        limit: A value that the metric should not exceed. The insight then includes the risk that it will.
-        bounds: The lowest and the highest value that the metric can have.
-    """
-    low, high = prediction.interval(0.95)
-    crossing = None if limit is None else prediction.crossing(limit)
-    insight = Insight(
-        metric=metric,
-        made_at=float(prediction.times[0]),
-        due_at=float(prediction.times[-1]),
-        horizon_seconds=len(prediction.times) * prediction.step,
-        predicted=float(np.clip(prediction.median[-1], *bounds)),
-        low=float(np.clip(low[-1], *bounds)),
-        high=float(np.clip(high[-1], *bounds)),
-        recommendation="",
-        limit=limit,
-        crossing_probability=None if crossing is None else crossing.probability,
-        crossing_at=None if crossing is None else crossing.at,
-    )
-    return replace(insight, recommendation=wording.recommendation(insight, bounds))
-
-
-def with_outcome(insight: Insight, actual: float) -> Insight:
-    """Return the insight with the actual value and the error ratio.
-
-    The error ratio is the absolute error divided by the distance from the prediction to the bound of its 95 % interval,
-    on the side of the actual value. It is above 1 if the actual value lies outside the interval.
-    """
-    error = abs(actual - insight.predicted)
-    margin = insight.high - insight.predicted if actual > insight.predicted else insight.predicted - insight.low
-    if math.isclose(actual, insight.predicted, abs_tol=_ROUNDING_ERROR):
-        ratio = 0.0
-    elif margin > 0:
-        ratio = min(error / margin, _MAX_ERROR_RATIO)
-    else:
-        ratio = _MAX_ERROR_RATIO
-    return replace(insight, actual=actual, error_ratio=ratio)
 
 
 def _notes(prepared: PreparedSeries) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""The sentences in forecasts, decompositions and insights. An *insight* is a forecast with a recommendation."""
+"""The sentences in forecasts and decompositions."""
 
 from __future__ import annotations
 
@@ -6,12 +6,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.analytics.forecasts.arima import Order
-from raftchaos.model.api.analytics import Insight
-
-# A recommendation becomes more urgent as the probability of exceeding a limit passes each of these thresholds.
-_POSSIBLE: Final = 0.1
-_LIKELY: Final = 0.5
-_ALMOST_CERTAIN: Final = 0.95
 
 _DURATION_UNITS: Final = (("d", 86_400.0), ("h", 3_600.0), ("min", 60.0))
 
@@ -59,46 +53,3 @@ def gap_note(count: int) -> str:
 def outlier_note(count: int) -> str:
     """Return a sentence that says how many readings were treated as outliers."""
     return f"The estimates ignore {reading_count(count)} far from the rest."
-
-
-def recommendation(insight: Insight, bounds: tuple[float, float]) -> str:
-    """Return the recommendation for an insight. `bounds` are the lowest and highest possible values of its metric."""
-    if insight.limit is None or insight.crossing_probability is None:
-        return _expected_range(insight, bounds)
-    metric = insight.metric
-    limit = f"{insight.limit:g}"
-    probability = insight.crossing_probability
-    if probability < _POSSIBLE or insight.crossing_at is None:
-        return f"No action needed: {metric} should stay below {limit} ({_percent(1 - probability)})."
-    if insight.crossing_at <= insight.made_at and probability >= _LIKELY:
-        return f"Act now: {metric} is already above {limit} ({_percent(probability)})."
-    outlook = f"exceed {limit} in about {duration(insight.crossing_at - insight.made_at)} ({_percent(probability)})"
-    if probability >= _ALMOST_CERTAIN:
-        return f"Act now: {metric} will {outlook}."
-    if probability >= _LIKELY:
-        return f"Plan ahead: {metric} is likely to {outlook}."
-    return f"Watch {metric}: it may {outlook}."
-
-
-def _expected_range(insight: Insight, bounds: tuple[float, float]) -> str:
-    """Return the recommendation for a metric without a limit: its predicted value, and which values are unexpected."""
-    horizon = duration(insight.horizon_seconds)
-    lowest_possible, highest_possible = bounds
-    unexpected_ranges = []
-    if insight.low > lowest_possible:
-        unexpected_ranges.append(f"below {insight.low:.4g}")
-    if insight.high < highest_possible:
-        unexpected_ranges.append(f"above {insight.high:.4g}")
-    if not unexpected_ranges:
-        return f"{insight.metric} varies too much to be predicted {horizon} ahead."
-    unexpected_description = "different" if insight.low == insight.high else " or ".join(unexpected_ranges)
-    return (
-        f"No action needed: {insight.metric} should be about {insight.predicted:.4g} in {horizon}. "
-        f"If it turns out {unexpected_description}, check its anomalies and recent changes."
-    )
-
-
-def _percent(probability: float) -> str:
-    if probability > 0.99:
-        return "probability above 99 %"
-    return f"probability {100 * probability:.0f} %"

@@ -14,7 +14,7 @@ particular endpoint. Each name has two counters, called *columns*: one for its e
 - `latencies` stores the histograms of a ring, and `histogram` computes and compresses them.
 - `metrics` parses metric names and computes each metric's values from buckets.
 - `uptime` tracks when recording was active, so that a count of zero can be distinguished from missing data.
-- `faults` records when faults were active.
+- `faults` records when faults were active, and `recovery` measures how long they affected the traffic.
 - `host_metrics` samples CPU, memory, disk and open files.
 - `storage` saves and loads the recorded data, and `packing` compresses its arrays.
 """

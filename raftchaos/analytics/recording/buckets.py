@@ -48,6 +48,11 @@ _MIN_UINT64_STEP_SECONDS: Final = 3600
 _EMPTY: Final = -1
 
 
+def retention_seconds(step: int) -> int:
+    """Return for how long a series with a step of `step` seconds can be read."""
+    return max(resolution.step * resolution.size for resolution in RESOLUTIONS if step % resolution.step == 0)
+
+
 class Ring:
     """The newest time buckets of one resolution.
 

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from raftchaos.records.record import Record
 
+TimeRange = tuple[float, float]
+"""A start and an end, in seconds since the epoch."""
 _MAX_FAULTS: Final = 1_000
 
 AFTERMATH_SECONDS: Final = 120.0
@@ -52,6 +54,11 @@ class FaultHistory:
 
     def __iter__(self) -> Iterator[KnownFault]:
         return iter(self._faults.values())
+
+    def intervals(self, present: float) -> list[TimeRange]:
+        """Return when each fault was active, up to `present`, the current time."""
+        started = (fault for fault in self if fault.start <= present)
+        return [(fault.start, present if fault.end is None else min(present, fault.end)) for fault in started]
 
     def update(self, faults: Iterable[KnownFault]) -> None:
         """Add active or ended faults, replacing those with the same ID.

@@ -17,7 +17,6 @@ A label restricts a metric to one value of an event attribute (a *dimension*), a
 
 from __future__ import annotations
 
-import math
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -48,16 +47,6 @@ CLUSTER_EVENT_METRICS: Final = frozenset(
 
 Every member of the cluster records all of these events.
 """
-
-
-def value_bounds(name: str) -> tuple[float, float]:
-    """Return the lowest and highest value that a metric can have."""
-    base_name = name.partition("{")[0]
-    if base_name == "error_ratio":
-        return 0.0, 1.0
-    if base_name.endswith("_percent"):
-        return 0.0, 100.0
-    return 0.0, math.inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +153,8 @@ def _histogram_owner(dimension: str, value: str, columns: Columns) -> int | None
     return None if not endpoint_id else endpoint_names.serials[endpoint_id]
 
 
-def _column_sums(ring: Ring, column: int, slots: Ints) -> Floats:
+def column_sums(ring: Ring, column: int, slots: Ints) -> Floats:
+    """Return the sum of a column over each row of `slots`; see `MetricReader`."""
     is_occupied = slots >= 0
     sums: Floats = np.where(is_occupied, ring.counts[column, np.where(is_occupied, slots, 0)], 0).sum(
         axis=1, dtype=np.float64
@@ -181,13 +171,13 @@ def _divide_or_nan(numerators: Floats, denominators: Floats) -> Floats:
 
 
 def _count_reader(column: int) -> MetricReader:
-    return lambda ring, slots: _column_sums(ring, column, slots)
+    return lambda ring, slots: column_sums(ring, column, slots)
 
 
 def _ratio_reader(event_column: int) -> MetricReader:
     def values(ring: Ring, slots: Ints) -> Floats:
-        events = _column_sums(ring, event_column, slots)
-        return _divide_or_nan(_column_sums(ring, event_column + ERRORS, slots), events)
+        events = column_sums(ring, event_column, slots)
+        return _divide_or_nan(column_sums(ring, event_column + ERRORS, slots), events)
 
     return values
 

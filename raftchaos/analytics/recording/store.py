@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import numpy as np
@@ -22,14 +22,16 @@ from raftchaos import limits
 from raftchaos.analytics.recording import metrics
 from raftchaos.analytics.recording.buckets import GAUGES, RESOLUTIONS, Ring
 from raftchaos.analytics.recording.cardinality import BusiestEndpoints
-from raftchaos.analytics.recording.columns import Columns
+from raftchaos.analytics.recording.columns import EVENTS, Columns
 from raftchaos.analytics.recording.events import Batch, ChaosEvent, NameColumn
-from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
+from raftchaos.analytics.recording.faults import FaultHistory, KnownFault, TimeRange
+from raftchaos.analytics.recording.histogram import Ints
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.uptime import MAX_DELAY_SECONDS, Uptime
-from raftchaos.analytics.series import Series
+from raftchaos.analytics.series import Floats, Series
 from raftchaos.core.stats.traffic_bucket import TrafficBucket
 from raftchaos.errors import DataCorrupt, UsageError
+from raftchaos.model.recorded_metrics import PER_MINUTE, unit_of
 from raftchaos.records import formats
 from raftchaos.records.record import from_plain, to_plain
 from raftchaos.system.clock import Clock, SystemClock
@@ -41,6 +43,8 @@ _MAX_BATCH_EVENTS: Final = 131_072
 _MAX_RECENT_EVENTS: Final = 1_000
 """The number of individual events that are kept for users to inspect."""
 _MAX_SERIES_LENGTH: Final = 1_000_000
+_MIN_KEPT_SHARE: Final = 1 / 3  # A smaller part of a step does not represent it.
+_RETENTION_TOLERANCE_SECONDS: Final = 60  # A query for "the last hour" arrives a little after it was made.
 _MEMORY_BUDGET_BYTES: Final = 50 * 1024 * 1024
 """The memory budget for counts and compressed histograms.
 
@@ -181,7 +185,16 @@ class ChaosAnalytics:
                 counts.setdefault(dimension, {})[name] = int(sums[column])
         return counts
 
-    def series(self, metric: str, start: float, end: float, step: int = 60, *, whole: bool = False) -> Series:
+    def series(
+        self,
+        metric: str,
+        start: float,
+        end: float,
+        step: int = 60,
+        *,
+        whole: bool = False,
+        excluded: Sequence[TimeRange] = (),
+    ) -> Series:
         """Return a metric as a series with a step of `step` seconds.
 
         The series runs from the step that contains `start` to the last step that begins before `end`. It is read from
@@ -190,6 +203,9 @@ class ChaosAnalytics:
         A count is 0 where nothing happened, and NaN where nothing was being recorded or the bucket has expired. Ratios,
         quantiles and gauges are NaN where there was nothing to measure. If `whole` is true, steps that were only partly
         recorded are NaN too, since their counts would be too low.
+
+        The `excluded` periods, which must be sorted and disjoint, are left out at the finest resolution that is still
+        stored. Counts are scaled up to the whole step. A step is NaN if less than a third of it is left.
 
         Raises:
             NotFound: The metric is unknown. The error lists the known metrics.
@@ -202,14 +218,19 @@ class ChaosAnalytics:
         was_recorded = self._uptime.covers(bucket_numbers * ring.step, ring.step, present)
         was_recorded &= ring.retains(bucket_numbers, present)
         buckets_per_step = step // ring.step
-        values = read_values(ring, slots.reshape(-1, buckets_per_step))
+        step_starts = bucket_numbers[::buckets_per_step] * ring.step
+        step_slots = slots.reshape(-1, buckets_per_step)
+        is_affected = _overlaps(step_starts, step, excluded)
+        values = np.empty(len(step_starts))
+        values[~is_affected] = read_values(ring, step_slots[~is_affected])
+        if is_affected.any():
+            event_counts = metrics.column_sums(ring, EVENTS, step_slots[is_affected])
+            values[is_affected] = self._read_outside(metric, step_starts[is_affected], step, event_counts, excluded)
         is_bucket_known = was_recorded | (slots >= 0)
         is_step_known = is_bucket_known.reshape(-1, buckets_per_step).any(axis=1)
         values[~is_step_known] = np.nan
         if whole:
-            values[~self._uptime.covers_completely(bucket_numbers[::buckets_per_step] * ring.step, step, present)] = (
-                np.nan
-            )
+            values[~self._uptime.covers_completely(step_starts, step, present)] = np.nan
         return Series.regular(float(bucket_numbers[0] * ring.step) if len(bucket_numbers) else start, step, values)
 
     def traffic_buckets(self, start: float, end: float, step: int = 60) -> list[TrafficBucket]:
@@ -291,6 +312,11 @@ class ChaosAnalytics:
         self._count_pending()
         return self._uptime.oldest if self._uptime.newest else self._present()
 
+    def finest_step(self, start: float) -> int:
+        """Return the step of the finest resolution that stores the time `start`, or did so a minute ago."""
+        age = self.present - start - _RETENTION_TOLERANCE_SECONDS
+        return next((ring.step for ring in self._rings if age <= ring.step * ring.size), self._rings[-1].step)
+
     def busiest_endpoints(self) -> list[str]:
         """Return the endpoints that have their own latency histograms, busiest first."""
         self._count_pending()
@@ -302,6 +328,33 @@ class ChaosAnalytics:
 
     def _present(self) -> float:
         return self._uptime.newest if self._uses_event_time else self._clock.wall()
+
+    def _read_outside(
+        self, metric: str, starts: Ints, step: int, event_counts: Floats, excluded: Sequence[TimeRange]
+    ) -> Floats:
+        """Return a metric for the steps that begin at `starts`, from their buckets outside the `excluded` periods.
+
+        Each step is read from the finest ring that has all of its `event_counts`. A ring lacks the events that were
+        merged in at a coarser resolution.
+        """
+        present = self._present()
+        read_values = metrics.metric_reader(metric, self._columns)
+        values = np.full(len(starts), np.nan)
+        is_unread = np.ones(len(starts), dtype=np.bool_)
+        for ring in (ring for ring in self._rings if step % ring.step == 0):
+            rows = np.flatnonzero(is_unread & ring.retains(starts // ring.step, present))
+            bucket_numbers = starts[rows, np.newaxis] // ring.step + np.arange(step // ring.step)
+            slots = ring.find_slots(bucket_numbers, present)
+            is_kept = ~_overlaps(bucket_numbers * ring.step, ring.step, excluded)
+            kept_shares = is_kept.mean(axis=1)
+            has_all_events = metrics.column_sums(ring, EVENTS, slots) == event_counts[rows]
+            is_usable = has_all_events & (kept_shares >= _MIN_KEPT_SHARE)
+            ring_values = read_values(ring, np.where(is_kept, slots, -1)[is_usable])
+            if unit_of(metric) == PER_MINUTE:
+                ring_values /= kept_shares[is_usable]
+            values[rows[is_usable]] = ring_values
+            is_unread[rows[has_all_events]] = False
+        return values
 
     def _is_in_future(self, at: float) -> bool:
         latest_plausible = self._clock.wall() + limits.MAX_EVENT_CLOCK_SKEW
@@ -395,3 +448,11 @@ class ChaosAnalytics:
             np.arange(first_step * buckets_per_step, end_step * buckets_per_step, dtype=np.int64),
             self._present(),
         )
+
+
+def _overlaps(starts: Ints, step: int, periods: Sequence[TimeRange]) -> npt.NDArray[np.bool_]:
+    """Return a mask of the intervals of `step` seconds that overlap one of the sorted, disjoint `periods`."""
+    period_starts, period_ends = np.reshape(periods, (-1, 2)).T
+    begun_counts = np.searchsorted(period_starts, starts + step, side="left")
+    ended_counts = np.searchsorted(period_ends, starts, side="right")
+    return begun_counts > ended_counts

@@ -13,11 +13,9 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS
+from raftchaos.analytics.recording.faults import AFTERMATH_SECONDS, TimeRange
 from raftchaos.analytics.series import Series
 
-TimeRange = tuple[float, float]
-"""A start and an end, in seconds since the epoch."""
 _CLOCK_SKEW_SECONDS: float = 5.0
 """The margin by which a task's own faults may appear to extend beyond the task, because the nodes' clocks differ."""
 

@@ -15,6 +15,7 @@ import math
 from typing import Final, NamedTuple
 
 import numpy as np
+from scipy.special import stdtrit
 
 from raftchaos.analytics.relations.samples import RequestSample, error_ratio_change, quantile_change
 from raftchaos.analytics.series import Floats, Series
@@ -122,8 +123,6 @@ def _fit_interrupted_series(
     All arrays have the shape (n,), and `during` and `after` are masks. The autocorrelation ρ is estimated from the
     residuals and corrected for its bias as ρ̂ + (1 + 4ρ̂)/n (Kendall 1954).
     """
-    from scipy.stats import t as student
-
     trend = (times - times[0]) / max(step, times[-1] - times[0])
     columns = [np.ones(len(times)), trend, during.astype(np.float64)]
     if after.any():
@@ -146,7 +145,7 @@ def _fit_interrupted_series(
     degrees_of_freedom = len(values) - design.shape[1]
     covariance = float(residuals @ residuals) / degrees_of_freedom * np.linalg.pinv(whitened_design.T @ whitened_design)
     effective_degrees = max(2.0, degrees_of_freedom * (1 - rho) / (1 + rho))
-    margins = float(student.ppf(0.975, effective_degrees)) * np.sqrt(np.diag(covariance))
+    margins = float(stdtrit(effective_degrees, 0.975)) * np.sqrt(np.diag(covariance))
     _intercept, _trend, during_effect, *after_effect = (
         Estimate(value=float(coefficient), low=float(coefficient - margin), high=float(coefficient + margin))
         for coefficient, margin in zip(coefficients, margins, strict=True)

@@ -15,20 +15,6 @@ from msgspec import field
 from raftchaos.model.api.analytics import Insight
 from raftchaos.records.record import Record
 
-EXHAUSTIBLE_RESOURCES: Final = ("cpu_percent", "memory_percent", "disk_percent")
-"""The gauges of the resources that can run out."""
-FORECAST_METRICS: Final = ("total_events", "error_ratio", "latency_p95", *EXHAUSTIBLE_RESOURCES)
-"""The metrics for which the analyst generates insights (short-term forecasts)."""
-
-TOO_FEW_MINUTES: Final = "tooFewMinutes"
-"""Too few minutes without faults were recorded."""
-TOO_MANY_GAPS: Final = "gaps"
-"""The time series has too many gaps."""
-MODEL_FIT_FAILED: Final = "model"
-"""One of the candidate models could not be fitted and was skipped."""
-FORECAST_FAILURE_REASONS: Final = (TOO_FEW_MINUTES, TOO_MANY_GAPS, MODEL_FIT_FAILED)
-"""The reasons why a forecast can fail."""
-
 
 class LatestComponents(Record, frozen=True):
     """The latest point of a time series decomposition: observed = trend + seasonal + remainder."""
@@ -73,12 +59,12 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The fraction of due insights whose prediction interval contained the actual value."""
     due_insights: dict[str, Insight] = field(default_factory=dict)
     """The newest due insight, by metric."""
-    pending_insights: dict[str, Insight] = field(default_factory=dict)
-    """The newest insight that is not yet due, by metric."""
+    insights: tuple[Insight, ...] = ()
+    """The current insights, most urgent first."""
     components: dict[str, LatestComponents] = field(default_factory=dict)
     """The latest decomposition of each metric. A metric that cannot be decomposed is omitted."""
     forecast_failures: dict[str, int] = field(default_factory=dict)
-    """The number of failed forecasts, by reason (`FORECAST_FAILURE_REASONS`)."""
+    """The number of failed forecasts, by `NoInsightReason`."""
     dropped_events: dict[str, int] = field(default_factory=dict)
     """The number of traffic events that were dropped instead of recorded, by reason."""
     detection_delays: list[int] = field(default_factory=list)

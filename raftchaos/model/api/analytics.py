@@ -174,6 +174,10 @@ class Decomposition(ApiObject, frozen=True):
     remainder: tuple[float | None, ...]
     """The part of each value that the trend and the seasons do not explain, with null where nothing was recorded."""
     notes: tuple[str, ...] = ()
+    unit: str = ""
+    """The unit of the values, if it is known: `ms`, `s`, `%`, `ratio`, `files` or `per minute`."""
+    fault_periods: tuple[tuple[float, float], ...] = ()
+    """The start and end of each period that injected faults affected. Trend and seasons are estimated without them."""
 
 
 class DecompositionAnswer(AnalyticsResponse, frozen=True, kw_only=True):
@@ -212,6 +216,8 @@ class Forecast(ApiObject, frozen=True):
     """Remarks on the forecast, such as how gaps in the data were handled."""
     failures: dict[str, str] = field(default_factory=dict)
     """The candidate models that could not be fitted, each with the reason."""
+    unit: str = ""
+    """The unit of the values, as in `Decomposition`."""
 
 
 class ForecastAnswer(AnalyticsResponse, frozen=True, kw_only=True):
@@ -220,26 +226,85 @@ class ForecastAnswer(AnalyticsResponse, frozen=True, kw_only=True):
     forecast: Forecast
 
 
+class InsightStatus(StrEnum):
+    """How a metric and its forecast compare with a limit, from the most to the least urgent."""
+
+    BREACHED = "breached"
+    """The metric is beyond its limit."""
+    APPROACHING = "approaching"
+    """The metric will probably cross its limit within the horizon."""
+    UNCERTAIN = "uncertain"
+    """The forecast neither stays within the limit nor clearly crosses it."""
+    OK = "ok"
+    """The forecast stays within the limit."""
+
+    @property
+    def is_warning(self) -> bool:
+        """Whether someone should act."""
+        return self in (InsightStatus.BREACHED, InsightStatus.APPROACHING)
+
+
+class NoInsightReason(StrEnum):
+    """Why a metric has no insight."""
+
+    TOO_FEW_READINGS = "tooFewReadings"
+    NO_RECENT_READINGS = "noRecentReadings"
+    """The traffic has stopped, or a fault has been active for a long time."""
+    UNKNOWN_ENDPOINT = "unknownEndpoint"
+    """An objective names an endpoint that has not been recorded."""
+    MODEL_FAILED = "modelFailed"
+
+
+class Limit(ApiObject, frozen=True):
+    """A value that a metric should not cross."""
+
+    value: float
+    side: Literal["upper", "lower"]
+    source: Literal["objective", "history", "default"]
+
+    def excess(self, value: float) -> float:
+        """Return how far `value` is beyond the limit. The result is negative within the limit."""
+        return value - self.value if self.side == "upper" else self.value - value
+
+
+class Crossing(ApiObject, frozen=True):
+    """The range of times in which a forecast's 80% interval crosses a limit."""
+
+    earliest: float
+    latest: float | None
+    """The end of the range, or null if that is beyond the horizon."""
+
+
 class Insight(ApiObject, frozen=True):
-    """A verifiable prediction, with its due time, its uncertainty and a recommendation."""
+    """A metric's forecast, compared with a limit, and a recommendation. Injected faults are left out of all values."""
 
     metric: str
+    unit: str
+    """The unit of all values, as in `Decomposition`."""
+    endpoints: tuple[str, ...]
+    """The endpoints that have degraded most, or else the busiest ones. A metric of the host has none."""
+    status: InsightStatus
     made_at: float
-    """The end of the last step on which the prediction is based."""
+    """The start of the forecast."""
     due_at: float
     """The start of the predicted step."""
+    step_seconds: float
     horizon_seconds: float
+    usual: float
+    """The level of the older part of the history."""
+    current: float
+    """The median of the latest readings."""
     predicted: float
     low: float
     """The lower bound of the 95% prediction interval."""
     high: float
     """The upper bound of the 95% prediction interval."""
-    recommendation: str
-    limit: float | None = None
-    crossing_probability: float | None = None
-    """The probability that the metric exceeds `limit` at any time until the prediction is due."""
-    crossing_at: float | None = None
-    """The median time of the first crossing, among the simulated paths that cross the limit."""
+    limit: Limit
+    crossing_probability: float
+    """The probability that the metric is beyond its limit, at the worst step of the forecast."""
+    crossing: Crossing | None
+    """When the limit may be crossed, or null if it already is or probably will not be."""
+    recommendation: str = ""
     actual: float | None = None
     """The observed value, or null until the prediction is due."""
     error_ratio: float | None = None
@@ -251,9 +316,14 @@ class Insight(ApiObject, frozen=True):
 
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
-    """Current predictions and the accuracy of earlier ones, newest first."""
+    """The current insights, and the accuracy of earlier ones."""
 
     insights: tuple[Insight, ...]
+    """The latest insight of each metric, most urgent first."""
+    past: tuple[Insight, ...] = ()
+    """Earlier insights with their actual values, newest first."""
+    missing: dict[str, NoInsightReason] = field(default_factory=dict)
+    """The metrics that have no insight, each with the reason."""
 
 
 # ---- health

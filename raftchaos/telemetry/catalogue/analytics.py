@@ -1,22 +1,16 @@
 """Metrics about the cluster's events, and about the anomalies and forecasts that this peer's analyst reports.
 
-A *peer* is a running `raftchaos peer`, and the *analyst* is its child process that analyzes metrics. An *insight* is a
-forecast for half an hour ahead. An insight is *due* once that half hour has passed, so that it can be compared with the
-actual value.
+An insight is *due* once the time that it predicts has passed, so that it can be compared with the actual value.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from raftchaos.core.ports.analyst_report import (
-    COMPONENTS,
-    EXHAUSTIBLE_RESOURCES,
-    FORECAST_FAILURE_REASONS,
-    FORECAST_METRICS,
-)
+from raftchaos.core.ports.analyst_report import COMPONENTS
 from raftchaos.core.stats.health import COMPONENT_SCALES, TOTAL
-from raftchaos.model.api.analytics import AnomalyType
+from raftchaos.model.api.analytics import AnomalyType, NoInsightReason
+from raftchaos.model.recorded_metrics import FORECAST_METRICS
 from raftchaos.model.state.events import EventType
 from raftchaos.telemetry.catalogue.metric import OTHER, Metric
 
@@ -26,6 +20,8 @@ HEALTH_COMPONENTS: Final = (TOTAL, *COMPONENT_SCALES)
 """The values of the health score's `component` label: one for the total, and one for each component."""
 SEVERITIES: Final = ("low", "medium", "high")
 """The values of the `severity` label. They divide an anomaly's severity, from 0 to 1, into three equal ranges."""
+INSIGHT_VALUES: Final = ("current", "predicted", "lower", "upper", "limit")
+"""The values of the `statistic` label of the current insights."""
 DETECTION_BUCKETS: Final = (5.0, 15.0, 30.0, 60.0, 90.0, 120.0, 180.0, 300.0, 600.0)
 
 _OF_LAST_DUE_INSIGHT: Final = "of the last insight whose forecast time has passed; NaN until an insight is due"
@@ -92,15 +88,14 @@ METRICS: Final = (
         "raftchaos_forecast_failures_total",
         "counter",
         "forecasts",
-        "Forecasts that failed, by cause: too few minutes without faults were recorded, the data has too many gaps, or "
-        "a candidate model could not be fitted and another one was used",
-        {"reason": FORECAST_FAILURE_REASONS},
+        "How often an update of the insights left a metric without one, by cause",
+        {"reason": tuple(map(str, NoInsightReason))},
     ),
     Metric(
         "raftchaos_forecast_predicted",
         "gauge",
         "that of the metric",
-        f"Value predicted half an hour ahead, {_OF_LAST_DUE_INSIGHT}",
+        f"Predicted value {_OF_LAST_DUE_INSIGHT}",
         {"metric": FORECAST_METRICS},
     ),
     Metric(
@@ -128,16 +123,24 @@ METRICS: Final = (
         "raftchaos_forecast_crossing_probability",
         "gauge",
         "0 to 1",
-        "Probability, according to the newest insight, that the resource is exhausted within half an hour; NaN "
-        "before the first insight",
-        {"metric": EXHAUSTIBLE_RESOURCES},
+        "Probability that a metric, of all traffic or of one endpoint, is beyond its limit now or within half an hour; "
+        "above 0.8 for a warning; NaN without an insight",
+        {"metric": FORECAST_METRICS},
+    ),
+    Metric(
+        "raftchaos_insight",
+        "gauge",
+        "that of the metric; requests per minute",
+        "The current insight of a metric, without injected faults: its present value, the value predicted up to half "
+        "an hour ahead with its 95 % interval, and its limit; NaN until five minutes are recorded",
+        {"metric": FORECAST_METRICS, "statistic": INSIGHT_VALUES},
     ),
     Metric(
         "raftchaos_decomposition",
         "gauge",
-        "that of the metric; events per five minutes",
-        "The latest five minutes of a metric, split by STL so that observed = trend + seasonal + remainder; NaN until "
-        "50 minutes are recorded, and if the latest five minutes have no reading",
+        "that of the metric; requests per minute",
+        "A metric at the time of its current insight, split by STL so that observed = trend + seasonal + remainder; "
+        "NaN without an insight",
         {"metric": FORECAST_METRICS, "component": COMPONENTS},
     ),
     Metric(

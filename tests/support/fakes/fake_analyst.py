@@ -25,6 +25,7 @@ class FakeAnalyst:
     def answer(self, what: str, **fields: Any) -> bytes:
         query = Query(1, self._clock.boot() + 60, what, fields)
         answer = self.desk.handle_message(unpack(pack(query), Query))
+        self.desk.close()
         if isinstance(answer, QueryFailure):
             raise error_from_code(answer.code, answer.message, hint=answer.hint)
         assert isinstance(answer, QueryResult)

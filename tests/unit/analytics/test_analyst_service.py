@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from contextlib import closing
 from pathlib import Path
 
 import numpy as np
@@ -11,11 +12,16 @@ import numpy as np
 from raftchaos.analytics.analyst.protocol import FaultUpdate
 from raftchaos.analytics.analyst.service import AnalystService
 from raftchaos.analytics.recording.faults import KnownFault
-from raftchaos.core.ports.analyst_report import FORECAST_METRICS, TOO_FEW_MINUTES
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.model.api.analytics import InsightStatus, NoInsightReason
+from raftchaos.model.recorded_metrics import TRAFFIC_METRICS
+from tests.support.analytics import traffic
 from tests.support.analytics.arrivals import arrivals_in_a_minute
+from tests.support.analytics.traffic import record_traffic
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_clock import FakeClock
+from tests.support.processes.cluster_driver import wait_until
 
 START = 1_700_000_000 // 3600 * 3600
 
@@ -30,28 +36,43 @@ def record_minutes(service: AnalystService, clock: FakeClock, minutes: int, *, f
         clock.now += 60.0
 
 
+def report_after_update(service: AnalystService) -> AnalystReport:
+    """Return the first report that has new insights."""
+    earlier_count = service.tick().predictions
+    wait_until(lambda: service.tick().predictions > earlier_count, 120, "the insights are updated")
+    return service.tick()
+
+
 def test_forecasts_are_reported_with_their_outcomes_and_failures(tmp_path: Path) -> None:
-    clock = FakeClock(START)
-    service = AnalystService(tmp_path, "node-1", clock)
-    record_minutes(service, clock, 32)
-    report = service.tick()
-    assert report.predictions == len(report.pending_insights) == 3
-    assert set(report.pending_insights) < set(FORECAST_METRICS)
-    assert report.due_insights == {}
-    assert math.isnan(report.forecast_coverage)
-    assert report.forecast_failures[TOO_FEW_MINUTES] == 3, "there are no host readings"
-    assert report.components == {}, "a decomposition needs ten steps of five minutes"
-    record_minutes(service, clock, 32)
-    report = service.tick()
-    assert set(report.components) == set(report.pending_insights)
-    latest = report.components["total_events"]
-    assert latest.observed > 0
-    assert math.isclose(latest.observed, latest.trend + latest.seasonal + latest.remainder)
-    due = report.due_insights["total_events"]
+    clock = FakeClock(traffic.START + 6 * 60)
+    with closing(AnalystService(tmp_path, "node-1", clock)) as service:
+        record_traffic(service._analytics, 0, 6)
+        report = report_after_update(service)
+        assert {insight.metric for insight in report.insights} == set(report.components) == set(TRAFFIC_METRICS)
+        assert report.due_insights == {}
+        assert math.isnan(report.forecast_coverage)
+        assert report.forecast_failures == {NoInsightReason.TOO_FEW_READINGS: 3}, "there are no host readings"
+        latest = report.components["requests"]
+        assert 200 < latest.trend < 280
+        clock.now += 7 * 60
+        record_traffic(service._analytics, 6, 13)
+        report = service.tick()
+    due = report.due_insights["requests"]
     assert due.low < due.predicted < due.high
     assert due.actual is not None
-    assert 0 < due.actual < 200
+    assert 100 < due.actual < 400
     assert 0 <= report.forecast_coverage <= 1
+
+
+def test_a_warning_is_back_at_once_after_a_restart(tmp_path: Path) -> None:
+    clock = FakeClock(traffic.START + 10 * 60)
+    with closing(AnalystService(tmp_path, "node-1", clock)) as service:
+        record_traffic(service._analytics, 0, 10)
+        service.save()
+    clock.now += 30
+    with closing(AnalystService(tmp_path, "node-1", clock, {"latency_p95": 50})) as restarted:
+        most_urgent = report_after_update(restarted).insights[0]
+    assert (most_urgent.metric, most_urgent.status) == ("latency_p95", InsightStatus.BREACHED)
 
 
 def test_the_time_from_a_fault_to_its_anomaly_is_reported(tmp_path: Path) -> None:
@@ -64,6 +85,7 @@ def test_the_time_from_a_fault_to_its_anomaly_is_reported(tmp_path: Path) -> Non
     record_minutes(service, clock, 3, failing=True)
     clock.now += 5.0
     report = service.tick()
+    service.close()
     assert any(kind == "high_error_rate" and expected for kind, _, expected, _ in report.anomalies)
     delays = LogHistogram.unpack(report.detection_delays)
     assert delays.count >= 1
@@ -81,3 +103,4 @@ def test_an_anomaly_first_detected_by_a_query_is_also_counted(tmp_path: Path) ->
     assert anomalies
     for _ in range(2):
         assert sum(count for *_, count in analyst.desk.tick().anomalies) == len(anomalies)
+    analyst.desk.close()

@@ -110,20 +110,6 @@ def test_anomalies_explained_by_a_fault_are_expected() -> None:
     assert engine.max_severity(expected=False) == 0.0
 
 
-def test_insights_are_scored_when_they_come_due() -> None:
-    analytics = recorded(35)
-    engine = AdvancedAnalyticsEngine(analytics)
-    insights = engine.generate_insights()
-    assert {insight.metric for insight in insights} == {"total_events", "error_ratio", "latency_p95"}
-    assert "cpu_percent" in engine.failures
-    assert all(insight.actual is None for insight in engine.insights())
-    recorded(32, analytics=analytics, begin=35)
-    due = {insight.metric: insight for insight in engine.insights()}
-    assert due["total_events"].actual is not None
-    assert due["total_events"].error_ratio is not None
-    assert engine.forecast("total_events", 5).expected[0].at >= START + 60 * 66
-
-
 def test_the_impact_of_an_outage_is_measured() -> None:
     analytics = recorded(40)
     record_failures(analytics, 40, 10)
@@ -170,19 +156,12 @@ def test_the_baseline_of_an_impact_excludes_other_faults(fault_source: str) -> N
 
 def test_a_recorded_metric_is_decomposed_in_whole_minutes() -> None:
     engine = AdvancedAnalyticsEngine(recorded(25))
-    result = engine.decompose("requests", 0, START + 3600, periods=[600])
+    result = engine.decompose("requests", 0, START + 3600, step=60, periods=[600])
     assert (result.start, result.step_seconds, len(result.trend)) == (START + 60, 60, 23)
     assert [season.period_seconds for season in result.seasons] == [600]
     assert result.trend == pytest.approx([50] * 23, abs=8)
     with pytest.raises(UsageError, match="it has 23 readings, and at least 121 are needed"):
-        engine.decompose("requests", 0, START + 3600, periods=[3600])
-
-
-def test_the_latest_components_leave_out_a_metric_whose_readings_have_stopped() -> None:
-    analytics = recorded(60)
-    for minute in range(60, 72):
-        analytics.record_event("connection", at=START + 60 * minute)
-    assert set(AdvancedAnalyticsEngine(analytics).latest_components()) == {"total_events"}
+        engine.decompose("requests", 0, START + 3600, step=60, periods=[3600])
 
 
 def test_a_forecast_ignores_a_past_fault() -> None:
@@ -200,8 +179,9 @@ def test_a_forecast_ignores_a_past_fault() -> None:
 
 
 @pytest.mark.parametrize(("faults", "minutes"), [((90, None), 95), ((90, 94), 95), ((40, 80), 90)])
-def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], minutes: int) -> None:
-    """The forecast would either continue the fault or have a uselessly wide interval."""
+def test_a_forecast_during_or_after_a_fault_starts_now_and_ignores_it(
+    faults: tuple[int, int | None], minutes: int
+) -> None:
     analytics = ChaosAnalytics()
     for minute in range(minutes):
         latency = 5000.0 if faults[0] <= minute < (faults[1] or minutes) else 50.0
@@ -210,9 +190,9 @@ def test_there_is_no_forecast_through_a_fault(faults: tuple[int, int | None], mi
     start, end = (None if minute is None else START + 60.0 * minute for minute in faults)
     assert start is not None
     engine.register_faults([KnownFault("a", start, end)])
-    with pytest.raises(UsageError, match=r"latency_p95: faults affected \d+ of \d+ minutes"):
-        engine.forecast("latency_p95", 10)
-    assert engine.generate_insights() == []
+    points = engine.forecast("latency_p95", 10).expected
+    assert points[0].at == START + 60 * (minutes - 1)
+    assert [point.value for point in points] == pytest.approx([50] * 10, rel=0.01)
 
 
 def test_a_service_that_never_responds_has_a_health_score_of_zero() -> None:
@@ -244,12 +224,12 @@ def test_data_older_than_an_hour_is_analyzed_in_minutes() -> None:
     assert effect.effect.low is not None
     assert effect.effect.low > 0.8
     trend = engine.analyze_trend("latency_p50", START, START + 1800)
-    assert (trend.readings, trend.direction) == (30, "stable")
+    assert (trend.readings, trend.direction) == (29, "stable")
 
 
 def test_a_range_that_begins_long_before_the_recording_keeps_a_fine_resolution() -> None:
     engine = AdvancedAnalyticsEngine(recorded(65))
-    assert engine.analyze_trend("total_events", 0, START + 3900).readings == 65
+    assert engine.analyze_trend("total_events", 0, START + 3900).readings == 63, "the first and last minute are partial"
     assert len(engine.series("total_events", 0, START + 3900).values) == 65
 
 
@@ -263,7 +243,7 @@ def test_an_invalid_timestamp_is_refused(since: Any) -> None:
 
 
 def test_invalid_queries_are_refused_with_an_explanation() -> None:
-    engine = AdvancedAnalyticsEngine(recorded(5))
+    engine = AdvancedAnalyticsEngine(recorded(4))
     with pytest.raises(NotFound, match="expected one of total_events"):
         engine.analyze_trend("nonsense", START, START + 60)
     with pytest.raises(UsageError, match="invalid range"):
@@ -277,7 +257,6 @@ def test_an_empty_recording_has_no_health_anomalies_or_insights() -> None:
     assert engine.calculate_health_score() is None
     assert engine.get_anomalies(0.0) == []
     assert engine.generate_insights() == []
-    assert engine.insights() == []
 
 
 def test_a_clock_jump_discards_no_fault() -> None:

@@ -21,7 +21,6 @@ from raftchaos.core.stats.counters import Meter
 from raftchaos.core.stats.histogram import LogHistogram
 from raftchaos.core.stats.operations import Operation
 from raftchaos.core.stats.traffic_totals import TrafficTotals
-from raftchaos.model.api.analytics import Insight
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId
@@ -30,6 +29,7 @@ from raftchaos.telemetry.catalogue.metric import DynamicLabel
 from raftchaos.telemetry.counts import PeerCounters
 from raftchaos.telemetry.exposition import MetricsExporter
 from raftchaos.telemetry.live_events import LiveEvents
+from tests.support.analytics.insights import WARNING
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 from tests.support.requirements import require_programs
 
@@ -298,24 +298,25 @@ def test_traffic_is_in_seconds(source: FakeMetricsSource, metrics: MetricsExport
 def test_a_forecast_is_exported_with_its_outcome(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
     detections = LogHistogram()
     detections.add(70_000)
-    due = Insight("error_ratio", 0.0, 60.0, 60.0, 0.1, 0.0, 0.2, "", actual=0.15)
+    due = replace(WARNING, actual=0.15)
     source.analytics = AnalystReport(
         forecast_coverage=0.75,
-        forecast_failures={"gaps": 2},
+        forecast_failures={"modelFailed": 2},
         components={"latency_p95": LatestComponents(observed=40.0, trend=45.0, seasonal=-7.0, remainder=2.0)},
         due_insights={"error_ratio": due},
-        pending_insights={"disk_percent": replace(due, metric="disk_percent", crossing_probability=0.3)},
+        insights=(replace(WARNING, metric='error_ratio{endpoint="/a"}'), replace(WARNING, crossing_probability=0.3)),
         detection_delays=detections.pack(),
     )
     samples = scrape(metrics)
     band = [samples[key(f"raftchaos_forecast_{line}", metric="error_ratio")] for line in ("lower", "actual", "upper")]
     assert band == [0.0, 0.15, 0.2]
     assert math.isnan(samples[key("raftchaos_forecast_predicted", metric="latency_p95")])
-    assert samples[key("raftchaos_forecast_crossing_probability", metric="disk_percent")] == 0.3
+    assert samples[key("raftchaos_forecast_crossing_probability", metric="error_ratio")] == 0.9
+    assert samples[key("raftchaos_insight", metric="error_ratio", statistic="limit")] == 0.05
     assert samples[key("raftchaos_forecast_coverage_ratio")] == 0.75
     assert samples[key("raftchaos_decomposition", metric="latency_p95", component="seasonal")] == -7
     assert math.isnan(samples[key("raftchaos_decomposition", metric="error_ratio", component="trend")])
-    assert samples[key("raftchaos_forecast_failures_total", reason="gaps")] == 2
+    assert samples[key("raftchaos_forecast_failures_total", reason="modelFailed")] == 2
     assert samples[key("raftchaos_detection_seconds_bucket", le="90.0")] == 1
 
 

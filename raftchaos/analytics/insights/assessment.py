@@ -1,0 +1,179 @@
+"""Decides whether a metric is beyond a limit, or will be within the next half hour.
+
+A warning is about the level of a metric. Single readings beyond a limit are left to the anomaly detectors.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from statistics import NormalDist
+from typing import Final
+
+import numpy as np
+from msgspec.structs import replace
+
+from raftchaos.analytics.analyses import decompose_metric, forecast_metric
+from raftchaos.analytics.insights import wording
+from raftchaos.analytics.insights.recent_trend import extrapolate_recent_trend
+from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
+from raftchaos.analytics.series import Series
+from raftchaos.core.ports.analyst_report import LatestComponents
+from raftchaos.errors import UsageError
+from raftchaos.model.api.analytics import (
+    Crossing,
+    Decomposition,
+    Forecast,
+    ForecastPoint,
+    Insight,
+    InsightStatus,
+    Limit,
+)
+from raftchaos.model.recorded_metrics import value_bounds
+
+HORIZON_SECONDS: Final = 1800
+"""An insight looks this far ahead, but no further than its history reaches back."""
+_WARNING_PROBABILITY: Final = 0.8
+_WATCH_PROBABILITY: Final = 0.25
+_MIN_USED_HEADROOM: Final = 0.3
+"""A recent trend is continued only once it has come this far toward the limit. Smaller ones usually turn around."""
+_BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated every few minutes.
+_BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
+_NOISE_QUANTILE: Final = 0.9  # Larger differences between consecutive readings are clipped to estimate the noise.
+_Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, in standard deviations.
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A metric to assess at the time `now`, with its fault-free `series` and the `raw` values of the same steps."""
+
+    metric: str
+    series: Series
+    raw: Series
+    baseline: Baseline
+    endpoints: tuple[str, ...]
+    now: float
+
+
+@dataclass(frozen=True)
+class Assessment:
+    """The results for one metric."""
+
+    insight: Insight
+    components: LatestComponents
+
+
+def assess_all(subjects: Sequence[Subject]) -> dict[str, Assessment | UsageError]:
+    """Return the assessment of each metric, or the error that prevented it."""
+    results: dict[str, Assessment | UsageError] = {}
+    for subject in subjects:
+        try:
+            results[subject.metric] = assess(subject)
+        except UsageError as error:
+            results[subject.metric] = error
+    return results
+
+
+def assess(subject: Subject) -> Assessment:
+    """Decompose and forecast a metric, and compare it with the limit that is most at risk.
+
+    Raises:
+        UsageError: No model can be fitted to the series.
+    """
+    series = subject.series
+    forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
+    decomposition = decompose_metric(subject.metric, series, subject.raw)
+    candidates = [_compare(subject, forecast, limit) for limit in subject.baseline.limits]
+    continued = extrapolate_recent_trend(series, decomposition, forecast.expected, value_bounds(subject.metric))
+    if continued is not None:
+        candidates += [
+            _compare(subject, replace(forecast, expected=continued), limit)
+            for limit in subject.baseline.limits
+            if subject.baseline.used_headroom(continued[0].value, limit) >= _MIN_USED_HEADROOM
+        ]
+    insight = min(candidates, key=urgency_rank)
+    return Assessment(
+        replace(insight, recommendation=wording.recommendation(insight)), _latest_components(subject, decomposition)
+    )
+
+
+def urgency_rank(insight: Insight) -> int:
+    """Return a sort key that puts the most urgent insight first."""
+    return list(InsightStatus).index(insight.status)
+
+
+def is_breached(series: Series, limit: Limit) -> bool:
+    """Return whether the current level is beyond a limit by more than the noise of the readings explains.
+
+    The noise is estimated from successive differences (von Neumann et al. 1941), which a trend hardly affects.
+    """
+    if limit.excess(current_value(series)) <= 0:
+        return False
+    readings = series.readings
+    differences = np.abs(np.diff(readings))
+    differences = np.minimum(differences, np.quantile(differences, _NOISE_QUANTILE))
+    noise = math.sqrt(np.mean(differences**2) / 2)
+    windows = (readings[-count:] for count in _BREACH_WINDOWS)
+    return any(
+        limit.excess(float(window.mean())) > _BREACH_STANDARD_ERRORS * noise / math.sqrt(len(window))
+        for window in windows
+    )
+
+
+def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
+    current = current_value(subject.series)
+    probability = max(_probability_beyond(point, limit) for point in forecast.expected)
+    if is_breached(subject.series, limit):
+        status = InsightStatus.BREACHED
+        probability = 1.0
+    elif probability > _WARNING_PROBABILITY:
+        status = InsightStatus.APPROACHING
+    elif probability > _WATCH_PROBABILITY or limit.excess(current) > 0:
+        status = InsightStatus.UNCERTAIN
+    else:
+        status = InsightStatus.OK
+    last = forecast.expected[-1]
+    return Insight(
+        metric=subject.metric,
+        unit=forecast.unit,
+        endpoints=subject.endpoints,
+        status=status,
+        made_at=forecast.expected[0].at,
+        due_at=last.at,
+        step_seconds=forecast.step_seconds,
+        horizon_seconds=len(forecast.expected) * forecast.step_seconds,
+        usual=subject.baseline.usual,
+        current=current,
+        predicted=last.value,
+        low=last.low95,
+        high=last.high95,
+        limit=limit,
+        crossing_probability=probability,
+        crossing=None if status in (InsightStatus.OK, InsightStatus.BREACHED) else _crossing(forecast.expected, limit),
+    )
+
+
+def _probability_beyond(point: ForecastPoint, limit: Limit) -> float:
+    """Return the probability of a reading beyond the limit, by a normal approximation on the limit's side."""
+    margin = point.high80 - point.value if limit.value > point.value else point.value - point.low80
+    excess = limit.excess(point.value)
+    return NormalDist().cdf(_Z_80 * excess / margin) if margin > 0 else float(excess > 0)
+
+
+def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:
+    """Return when the nearer and the farther bound of the 80 % interval cross the limit."""
+
+    def first_time_beyond(values: Iterable[float]) -> float | None:
+        return next((point.at for point, value in zip(points, values, strict=True) if limit.excess(value) > 0), None)
+
+    earliest = first_time_beyond(max(point.low80, point.high80, key=limit.excess) for point in points)
+    latest = first_time_beyond(min(point.low80, point.high80, key=limit.excess) for point in points)
+    return None if earliest is None else Crossing(earliest, latest)
+
+
+def _latest_components(subject: Subject, decomposition: Decomposition) -> LatestComponents:
+    observed = float(subject.raw.values[-1])
+    trend = decomposition.trend[-1]
+    seasonal = math.fsum(season.values[-1] for season in decomposition.seasons)
+    return LatestComponents(observed, trend, seasonal, observed - trend - seasonal)

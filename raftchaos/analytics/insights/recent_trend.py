@@ -1,0 +1,89 @@
+"""Detects a steady rise or fall that began recently, and extrapolates it.
+
+A model of the whole history gives such a change almost no weight, because the metric was flat for most of the time.
+This module fits a segmented regression to the latest readings: constant until an unknown onset, and linear from there
+(Hudson 1966). The fit counts only if it is clearly better than a sudden shift to a new level, which predicts nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+from msgspec.structs import replace
+
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
+from raftchaos.model.api.analytics import Decomposition, ForecastPoint
+
+_WINDOW_READINGS: Final = 60
+_MIN_TREND_READINGS: Final = 6
+_MIN_T_STATISTIC: Final = 4.0  # This is strict because the best of many onsets is chosen.
+_OUTLIER_WINDOW_READINGS: Final = 5
+_OUTLIER_SIGMAS: Final = 6.0
+
+
+def extrapolate_recent_trend(
+    series: Series, decomposition: Decomposition, points: Sequence[ForecastPoint], bounds: tuple[float, float]
+) -> tuple[ForecastPoint, ...] | None:
+    """Return a forecast that continues the recent trend, or None if there is none.
+
+    Args:
+        series: The history of a metric.
+        decomposition: Its decomposition, whose seasons are removed before the fit and added to the forecast.
+        points: Another forecast, which gives the times.
+        bounds: The lowest and the highest value that the metric can have.
+    """
+    from statsmodels.regression.linear_model import OLS
+
+    times = series.times[np.isfinite(series.values)][-_WINDOW_READINGS:]
+    values = series.readings[-_WINDOW_READINGS:] - _seasonal(decomposition, times)
+    is_kept = ~_outliers(values)
+    times = times[is_kept]
+    values = values[is_kept]
+    if len(values) < 2 * _MIN_TREND_READINGS or np.ptp(values) == 0:
+        return None
+
+    def explained_share(regressor: Floats) -> float:
+        return float(np.corrcoef(regressor, values)[0, 1] ** 2)
+
+    onset = max(times[:-_MIN_TREND_READINGS], key=lambda time: explained_share(np.maximum(0, times - time)))
+
+    def design_matrix(at: Floats) -> Floats:
+        return np.column_stack([np.ones(len(at)), np.maximum(0, at - onset)])
+
+    fit = OLS(values, design_matrix(times)).fit()
+    best_level_shift = max(explained_share((times >= time).astype(np.float64)) for time in times[1:])
+    if abs(fit.params[1]) < _MIN_T_STATISTIC * fit.bse[1] or fit.rsquared <= best_level_shift:
+        return None
+
+    future = np.array([point.at for point in points])
+    prediction = fit.get_prediction(design_matrix(future))
+    columns = np.column_stack(
+        [prediction.predicted_mean, prediction.conf_int(obs=True, alpha=0.2), prediction.conf_int(obs=True, alpha=0.05)]
+    )
+    rows = np.clip(columns + _seasonal(decomposition, future)[:, np.newaxis], *bounds).tolist()
+    return tuple(
+        replace(point, value=value, low80=low80, high80=high80, low95=low95, high95=high95)
+        for point, (value, low80, high80, low95, high95) in zip(points, rows, strict=True)
+    )
+
+
+def _seasonal(decomposition: Decomposition, times: Floats) -> Floats:
+    """Return the sum of the seasons at `times`, by repeating the median cycle of each."""
+    positions = np.round((times - decomposition.start) / decomposition.step_seconds).astype(int)
+    total = np.zeros(len(times))
+    for season in decomposition.seasons:
+        period = round(season.period_seconds / decomposition.step_seconds)
+        total += [np.median(season.values[position % period :: period]) for position in positions]
+    return total
+
+
+def _outliers(values: Floats) -> np.ndarray:
+    """Return a mask of the values that are far from their neighbors' median (a Hampel filter)."""
+    from scipy.ndimage import median_filter
+
+    deviations = np.abs(values - median_filter(values, _OUTLIER_WINDOW_READINGS, mode="mirror"))
+    # A low error ratio is mostly 0, so the deviations of 0 say nothing about its noise.
+    scale = MAD_TO_SIGMA * np.median(deviations[deviations > 0]) if deviations.any() else 0.0
+    return np.greater(deviations, _OUTLIER_SIGMAS * scale)

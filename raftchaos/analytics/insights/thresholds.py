@@ -1,0 +1,98 @@
+"""The limits with which a metric is compared: its objective if it has one, and otherwise a default."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.series import Floats, Series
+from raftchaos.model.api.analytics import Limit
+from raftchaos.model.recorded_metrics import base_name
+
+CURRENT_READINGS: Final = 5
+"""The current value is the median of this many readings, so that one or two outliers do not move it."""
+
+_CAPACITY_PERCENT: Final = {"cpu_percent": 90.0, "memory_percent": 95.0, "disk_percent": 95.0}
+_DEGRADATION_FACTOR: Final = 2.0  # Twice as bad as usual is worth a warning.
+_PEAK_FACTOR: Final = 1.5  # The limit of a latency stays this far above its recurring peaks.
+_MIN_LATENCY_INCREASE_MS: Final = 20.0
+_MIN_ERROR_INCREASE: Final = 0.02
+_MAX_ERROR_RATIO: Final = 0.1  # More errors are never normal, however long they have lasted.
+_USUAL_RANGE_QUANTILES: Final = (0.1, 0.9)
+_TRAFFIC_CHANGE_SECONDS: Final = 3600
+
+
+@dataclass(frozen=True)
+class Baseline:
+    """What is usual for a metric, and its limits, in the metric's unit."""
+
+    usual: float
+    low: float
+    """The lower end of the usual range."""
+    high: float
+    """The upper end of the usual range."""
+    limits: tuple[Limit, ...]
+    """An upper limit, followed by a lower one for traffic that never pauses."""
+
+    def used_headroom(self, value: float, limit: Limit) -> float:
+        """Return how far a value has moved from the edge of the usual range (0) to a limit (1)."""
+        headroom = -limit.excess(self.high if limit.side == "upper" else self.low)
+        if headroom <= 0:
+            return float(limit.excess(value) > 0)
+        return 1 + limit.excess(value) / headroom
+
+
+def current_value(series: Series) -> float:
+    """Return the present level of a series that has at least one reading."""
+    return float(np.median(series.readings[-CURRENT_READINGS:]))
+
+
+def find_baseline(metric: str, series: Series, objective: float | None) -> Baseline:
+    """Return the baseline of a metric from a series with at least two readings.
+
+    Args:
+        metric: One of `FORECAST_METRICS`, with or without an endpoint.
+        series: The metric's history.
+        objective: The configured upper limit, if any.
+    """
+    name = base_name(metric)
+    readings = _reference_readings(name, series)
+    low, high = np.quantile(readings, _USUAL_RANGE_QUANTILES).tolist()
+    # Most readings of a low error ratio are 0, so their median would understate it. A winsorized mean does not.
+    usual = float(np.mean(np.minimum(readings, high)) if name == "error_ratio" else np.median(readings))
+
+    if objective is not None:
+        upper = Limit(objective, "upper", "objective")
+    elif name in _CAPACITY_PERCENT:
+        upper = Limit(_CAPACITY_PERCENT[name], "upper", "default")
+    elif name == "error_ratio":
+        upper = Limit(max(_DEGRADATION_FACTOR * high, usual + _MIN_ERROR_INCREASE), "upper", "history")
+        if upper.value > _MAX_ERROR_RATIO:
+            upper = Limit(_MAX_ERROR_RATIO, "upper", "default")
+    elif name == "requests":
+        # Pauses say nothing about how much traffic the service is used to.
+        busy_readings = readings[readings > 0] if readings.any() else series.readings.max()
+        peak = float(np.quantile(busy_readings, _USUAL_RANGE_QUANTILES[1]))
+        upper = Limit(_DEGRADATION_FACTOR * peak, "upper", "history")
+    else:
+        value = max(_DEGRADATION_FACTOR * usual, _PEAK_FACTOR * high, usual + _MIN_LATENCY_INCREASE_MS)
+        upper = Limit(value, "upper", "history")
+
+    if name == "requests" and low > 0:
+        return Baseline(usual, low, high, (upper, Limit(low / _DEGRADATION_FACTOR, "lower", "history")))
+    return Baseline(usual, low, high, (upper,))
+
+
+def _reference_readings(name: str, series: Series) -> Floats:
+    """Return the readings that define what is usual.
+
+    They are the older half, so that a slow degradation does not raise its own limit. Traffic is expected to change
+    slowly, so only its last hour is left out.
+    """
+    readings = series.readings
+    count = len(readings) // 2
+    if name == "requests":
+        count = max(count, len(readings) - int(_TRAFFIC_CHANGE_SECONDS // series.step))
+    return readings[:count]

@@ -1,0 +1,199 @@
+"""Keeps the current insights of a recording, and compares past ones with what happened.
+
+An update has three parts, so that the slow one can run in another process: `InsightTracker.subjects` reads the
+recording, `assess_all` fits the models, and `InsightTracker.update` stores the results.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos import limits
+from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP
+from raftchaos.analytics.history import History
+from raftchaos.analytics.insights.assessment import Assessment, Subject, urgency_rank
+from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
+from raftchaos.analytics.series import Series
+from raftchaos.core.ports.analyst_report import LatestComponents
+from raftchaos.errors import NotFound, RaftchaosError
+from raftchaos.model.api.analytics import Insight, InsightStatus, NoInsightReason
+from raftchaos.model.recorded_metrics import FORECAST_METRICS, TRAFFIC_METRICS, base_name, endpoint_of, with_endpoint
+
+_MAX_STORED_INSIGHTS: Final = 500
+_MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
+_SCREENING_SECONDS: Final = 3300  # Endpoints are compared over a time that fits the cache of latency histograms.
+_SUSPECT_HEADROOM: Final = 0.25  # An endpoint that has used this much of its headroom gets a forecast of its own.
+_MAX_ENDPOINTS: Final = 3  # The number of endpoints that are named, or forecast, for each metric.
+_OUTDATED_HEADROOM_FACTOR: Final = 2.0
+_MAX_ERROR_RATIO: Final = 1e9  # This stands for infinity, which JSON cannot express.
+_ROUNDING_ERROR: Final = 1e-9
+
+
+class InsightTracker:
+    """The insights of one recording."""
+
+    def __init__(self, objectives: Mapping[str, float]) -> None:
+        """Start without insights. `objectives` has the configured upper limits, by metric."""
+        self._objectives = objectives
+        self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *objectives]))
+        self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
+        self.current: list[Insight] = []
+        """The latest insight of each metric, most urgent first."""
+        self.past: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
+        """The insights whose actual value is known, newest first."""
+        self.components: dict[str, LatestComponents] = {}
+        """The latest point of each metric's decomposition."""
+        self.missing = dict.fromkeys(self._metrics, NoInsightReason.TOO_FEW_READINGS)
+        """The metrics that have no insight, each with the reason."""
+
+    def subjects(self, history: History) -> list[Subject]:
+        """Return the metrics that can be assessed now, including those of endpoints that look degraded."""
+        suspects = {metric: self._suspect_endpoints(history, metric) for metric in TRAFFIC_METRICS}
+        suspect_metrics = [with_endpoint(metric, endpoint) for metric in suspects for endpoint in suspects[metric]]
+        # An endpoint keeps being assessed for as long as it has a warning.
+        listed_metrics = [insight.metric for insight in self.current]
+        subjects = []
+        for metric in dict.fromkeys([*self._metrics, *listed_metrics, *suspect_metrics]):
+            series = _read(history, metric, limits.DECOMPOSITION_SECONDS)
+            if isinstance(series, NoInsightReason):
+                if metric in self._metrics:
+                    self.missing[metric] = series
+                continue
+            endpoints = []
+            if endpoint := endpoint_of(metric):
+                endpoints = [endpoint]
+            elif metric in suspects:
+                endpoints = suspects[metric] or history.recording.busiest_endpoints()[:_MAX_ENDPOINTS]
+            subjects.append(
+                Subject(
+                    metric=metric,
+                    series=series,
+                    raw=history.raw(metric, series),
+                    baseline=find_baseline(metric, series, self._objectives.get(metric)),
+                    endpoints=tuple(endpoints),
+                    now=history.recording.complete_until(MIN_FORECAST_STEP),
+                )
+            )
+        return subjects
+
+    def update(self, results: Mapping[str, Assessment | RaftchaosError]) -> None:
+        """Replace the current insights with the results of `assess_all`."""
+        insights = {}
+        self.components = {}
+        for metric, result in results.items():
+            if isinstance(result, Assessment):
+                insights[metric] = result.insight
+                self.components[metric] = result.components
+                self.missing.pop(metric, None)
+            elif metric in self._metrics:
+                self.missing[metric] = NoInsightReason.MODEL_FAILED
+        listed = [
+            insight
+            for metric, insight in insights.items()
+            if metric in self._metrics or _is_separate_warning(insight, insights.get(base_name(metric)))
+        ]
+        self.current = sorted(listed, key=urgency_rank)
+        self._pending.extend(insight for insight in self.current if insight not in self._pending)
+
+    def is_outdated(self, history: History) -> bool:
+        """Return whether a missing insight has become possible, or the latest readings contradict a current one.
+
+        This fits no model, so it can be asked far more often than the insights are updated.
+        """
+        return any(_is_contradicted(insight, history) for insight in self.current) or any(
+            isinstance(_read(history, metric, _SCREENING_SECONDS), Series)
+            for metric, reason in self.missing.items()
+            if reason is not NoInsightReason.MODEL_FAILED
+        )
+
+    def check_due(self, history: History) -> None:
+        """Move the insights whose time has come to `past`. Those whose step has no fault-free reading are dropped."""
+        complete_until = history.recording.complete_until(1)
+        for insight in [
+            insight for insight in self._pending if insight.due_at + insight.step_seconds <= complete_until
+        ]:
+            self._pending.remove(insight)
+            series = _read_steps(history, insight, insight.due_at, 1)
+            if series.reading_count:
+                self.past.appendleft(with_outcome(insight, float(series.readings[0])))
+
+    def _suspect_endpoints(self, history: History, metric: str) -> list[str]:
+        """Return the endpoints that have moved furthest toward a limit of theirs, worst first."""
+        used_headroom = {}
+        for endpoint in history.recording.busiest_endpoints():
+            series = _read(history, with_endpoint(metric, endpoint), _SCREENING_SECONDS)
+            if isinstance(series, Series):
+                baseline = find_baseline(metric, series, self._objectives.get(with_endpoint(metric, endpoint)))
+                current = current_value(series)
+                used_headroom[endpoint] = max(baseline.used_headroom(current, limit) for limit in baseline.limits)
+        suspects = [endpoint for endpoint, used in used_headroom.items() if used >= _SUSPECT_HEADROOM]
+        return sorted(suspects, key=lambda endpoint: -used_headroom[endpoint])[:_MAX_ENDPOINTS]
+
+
+def with_outcome(insight: Insight, actual: float) -> Insight:
+    """Return the insight with its actual value and its `Insight.error_ratio`."""
+    margin = insight.high - insight.predicted if actual > insight.predicted else insight.predicted - insight.low
+    if math.isclose(actual, insight.predicted, abs_tol=_ROUNDING_ERROR):
+        ratio = 0.0
+    elif margin > 0:
+        ratio = min(abs(actual - insight.predicted) / margin, _MAX_ERROR_RATIO)
+    else:
+        ratio = _MAX_ERROR_RATIO
+    return replace(insight, actual=actual, error_ratio=ratio)
+
+
+def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
+    """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
+    present = history.recording.present
+    start = min(present, max(history.recording.start_time, present - seconds))
+    try:
+        series = history.prepare(metric, start, present, min_step=MIN_FORECAST_STEP)
+    except NotFound:
+        return NoInsightReason.UNKNOWN_ENDPOINT
+    has_no_traffic = base_name(metric) == "requests" and not series.readings.any()
+    if series.reading_count < MIN_FORECAST_READINGS or has_no_traffic:
+        return NoInsightReason.TOO_FEW_READINGS
+    if present - series.end > series.step + _MAX_READING_AGE_SECONDS:
+        return NoInsightReason.NO_RECENT_READINGS
+    return series
+
+
+def _read_steps(history: History, insight: Insight, start: float, count: int) -> Series:
+    """Return `count` steps of an insight's metric, or none if its endpoint is no longer recorded."""
+    step = int(insight.step_seconds)
+    try:
+        return history.read(insight.metric, start, start + count * step, step)
+    except NotFound:
+        return Series.regular(start, step, [])
+
+
+def _is_separate_warning(of_endpoint: Insight, of_all_traffic: Insight | None) -> bool:
+    """Return whether an endpoint has a warning that the insight of all traffic does not already give."""
+    if not of_endpoint.status.is_warning:
+        return False
+    if of_all_traffic is None:
+        return True
+    # A configured objective replaces the limits from history, for the endpoints too.
+    return not of_all_traffic.status.is_warning and of_all_traffic.limit.source != "objective"
+
+
+def _is_contradicted(insight: Insight, history: History) -> bool:
+    """Return whether a metric has recovered from a warning, or has moved much closer to its limit without one."""
+    step = int(insight.step_seconds)
+    series = _read_steps(
+        history, insight, history.recording.complete_until(step) - CURRENT_READINGS * step, CURRENT_READINGS
+    )
+    if series.reading_count <= CURRENT_READINGS // 2:
+        return False
+    headroom = -insight.limit.excess(current_value(series))
+    earlier_headroom = -insight.limit.excess(insight.current)
+    if insight.status.is_warning:
+        return headroom > max(0.0, earlier_headroom)
+    if insight.status is InsightStatus.UNCERTAIN:
+        return headroom < min(0.0, earlier_headroom)
+    return headroom < earlier_headroom / _OUTDATED_HEADROOM_FACTOR

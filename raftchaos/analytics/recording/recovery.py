@@ -1,0 +1,101 @@
+"""Measures how long the traffic stayed affected after each injected fault.
+
+Requests that a fault held up finish after it, and clients retry or work off a backlog. How long that takes depends on
+the service. A fixed margin would be too short for some services, and would discard most of the data of the others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import numpy as np
+
+from raftchaos.analytics.recording.faults import TimeRange
+from raftchaos.analytics.recording.store import ChaosAnalytics
+
+MAX_RECOVERY_SECONDS: Final = 300
+"""A change that outlasts its fault by this long is the service's new state, which the analyses must show."""
+_BASELINE_SECONDS: Final = 600
+_REPORTING_DELAY_SECONDS: Final = 1.0  # A fault is reported as active just after it has been injected.
+_FINEST_STEP: Final = 5  # Shorter steps hold too few requests to compare.
+_NORMAL_SECONDS: Final = 15  # The traffic has recovered once its readings have been normal for this long.
+_BASELINE_QUANTILES: Final = (0.1, 0.9)
+_TOLERANCE_FACTOR: Final = 1.3  # A trend or a season may move a reading this far beyond the baseline's range.
+_NEGLIGIBLE_CHANGES: Final = {"latency_p95": 5.0, "error_ratio": 0.01, "requests": 3.0, "oldest_request_seconds": 1.0}
+"""The metrics that must return to normal, each with a change that is too small to matter, in its unit."""
+
+
+class AffectedPeriods:
+    """The periods in which injected faults affected the traffic of a recording."""
+
+    def __init__(self, recording: ChaosAnalytics) -> None:
+        self._recording = recording
+        # Finished measurements are kept, because the per-second data behind them expires after an hour.
+        self._recovered_at: dict[TimeRange, float] = {}
+
+    def measure(self) -> list[TimeRange]:
+        """Return the sorted, disjoint periods from the start of each fault until the traffic had recovered."""
+        present = self._recording.present
+        faults = self._merged_faults(present)
+        next_starts = [*(start for start, _ in faults[1:]), present]
+        periods: list[TimeRange] = []
+        finished = {}
+        for fault, next_start in zip(faults, next_starts, strict=False):
+            start, end = fault
+            recovered_at = self._recovered_at.get(fault)
+            if recovered_at is None:
+                recovered_at = max(
+                    self._return_to_normal(metric, fault, next_start, periods) for metric in _NEGLIGIBLE_CHANGES
+                )
+            if present > end + 2 * MAX_RECOVERY_SECONDS:
+                finished[fault] = recovered_at
+            periods.append((start, recovered_at))
+        self._recovered_at = finished
+        return periods
+
+    def _merged_faults(self, present: float) -> list[TimeRange]:
+        merged: list[TimeRange] = []
+        for fault_start, end in sorted(self._recording.faults.intervals(present)):
+            start = max(0.0, fault_start - _REPORTING_DELAY_SECONDS)
+            if merged and start <= merged[-1][1]:
+                previous_start, previous_end = merged.pop()
+                merged.append((previous_start, max(previous_end, end)))
+            elif start < end:
+                merged.append((start, end))
+        return merged
+
+    def _return_to_normal(
+        self, metric: str, fault: TimeRange, observed_until: float, earlier_periods: Sequence[TimeRange]
+    ) -> float:
+        """Return when a metric was back in the range that it had before a fault.
+
+        The result is the end of the fault if there is nothing to compare with, or if the change has lasted.
+        """
+        start, end = fault
+        baseline_start = max(0.0, start - _BASELINE_SECONDS)
+        step = max(_FINEST_STEP, self._recording.finest_step(max(baseline_start, self._recording.start_time)))
+        recent_periods = [period for period in earlier_periods if period[1] > baseline_start]
+        deadline = end + MAX_RECOVERY_SECONDS
+        series = self._recording.series(
+            metric, baseline_start, min(observed_until, deadline), step, whole=True, excluded=[*recent_periods, fault]
+        )
+        baseline = series.between(baseline_start, start).values
+        if np.isnan(baseline).all():
+            return end
+        low, high = np.nanquantile(baseline, _BASELINE_QUANTILES)
+        highest_normal = high * _TOLERANCE_FACTOR + _NEGLIGIBLE_CHANGES[metric]
+        lowest_normal = low / _TOLERANCE_FACTOR - _NEGLIGIBLE_CHANGES[metric] if metric == "requests" else 0.0
+
+        afterwards = series.between(end // step * step, deadline)
+        recovered_at = end
+        normal_seconds = 0
+        for time, value in zip(afterwards.times.tolist(), afterwards.values.tolist(), strict=True):
+            if lowest_normal <= value <= highest_normal:
+                normal_seconds += step
+                if normal_seconds >= _NORMAL_SECONDS:
+                    return recovered_at
+            elif not np.isnan(value):
+                recovered_at = min(time + step, observed_until)
+                normal_seconds = 0
+        return end if recovered_at > deadline - _NORMAL_SECONDS else recovered_at

@@ -1,0 +1,23 @@
+"""An example of an insight, for tests of the code that displays or exports one."""
+
+from raftchaos.model.api.analytics import Crossing, Insight, InsightStatus, Limit
+
+WARNING = Insight(
+    metric="error_ratio",
+    unit="ratio",
+    endpoints=("GET /cart",),
+    status=InsightStatus.APPROACHING,
+    made_at=0.0,
+    due_at=1740.0,
+    step_seconds=60.0,
+    horizon_seconds=1800.0,
+    usual=0.0,
+    current=0.03,
+    predicted=0.1,
+    low=0.0,
+    high=0.2,
+    limit=Limit(0.05, "upper", "objective"),
+    crossing_probability=0.9,
+    crossing=Crossing(300.0, 900.0),
+    recommendation="Act soon: the error rate of GET /cart is rising.",
+)

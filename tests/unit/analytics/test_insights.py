@@ -1,0 +1,141 @@
+"""Tests of insights on generated traffic: limits, warnings, endpoints, and when they clear."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from raftchaos import AdvancedAnalyticsEngine, ChaosAnalytics
+from raftchaos.analytics.insights.tracker import with_outcome
+from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.config import peer_settings
+from raftchaos.errors import UsageError
+from raftchaos.model.api.analytics import Insight, InsightStatus, Limit, NoInsightReason
+from raftchaos.model.recorded_metrics import TRAFFIC_METRICS
+from tests.support.analytics.traffic import START, Traffic, record_traffic
+
+
+def engine_after(
+    minutes: int, traffic_at: Callable[[float], Traffic] = lambda minute: Traffic(), **objectives: float
+) -> AdvancedAnalyticsEngine:
+    return AdvancedAnalyticsEngine(record_traffic(ChaosAnalytics(), 0, minutes, traffic_at), objectives=objectives)
+
+
+def warnings_of(engine: AdvancedAnalyticsEngine) -> list[Insight]:
+    return [insight for insight in engine.generate_insights() if insight.status.is_warning]
+
+
+def test_steady_traffic_has_insights_after_six_minutes() -> None:
+    engine = engine_after(4)
+    assert engine.generate_insights() == []
+    assert not engine.insight_tracker.is_outdated(engine.history())
+    record_traffic(engine.analytics, 4, 6)
+    assert engine.insight_tracker.is_outdated(engine.history())
+    insights = engine.generate_insights()
+    assert {insight.metric: insight.status for insight in insights} == dict.fromkeys(TRAFFIC_METRICS, InsightStatus.OK)
+    assert all(insight.horizon_seconds <= 360 for insight in insights)
+    assert engine.insight_tracker.missing["cpu_percent"] is NoInsightReason.TOO_FEW_READINGS
+
+
+def test_a_rise_toward_an_objective_is_announced_with_its_time() -> None:
+    (warning,) = warnings_of(engine_after(60, lambda minute: Traffic(latency_p95=100 + 2 * minute), latency_p95=250))
+    assert (warning.status, warning.limit) == (InsightStatus.APPROACHING, Limit(250, "upper", "objective"))
+    assert warning.crossing is not None
+    assert warning.crossing.latest is not None
+    assert START + 60 * 62 < warning.crossing.earliest <= START + 60 * 75 <= warning.crossing.latest
+    for part in ("Act soon", "GET /cart", f"is {warning.current:.0f} ms", "objective of 250 ms in", "add capacity"):
+        assert part in warning.recommendation
+
+
+def test_a_rise_that_begins_after_hours_of_steady_traffic_is_announced() -> None:
+    (warning,) = warnings_of(engine_after(200, lambda minute: Traffic(latency_p95=100 + 3 * max(0, minute - 180))))
+    assert (warning.metric, warning.status) == ("latency_p95", InsightStatus.APPROACHING)
+
+
+def test_a_step_to_a_new_level_within_the_limit_is_no_warning() -> None:
+    assert warnings_of(engine_after(100, lambda minute: Traffic(latency_p95=100 if minute < 90 else 150))) == []
+
+
+def test_a_service_that_has_always_failed_is_not_normal() -> None:
+    (warning,) = warnings_of(engine_after(10, lambda minute: Traffic(error_ratio=0.5)))
+    assert (warning.metric, warning.status) == ("error_ratio", InsightStatus.BREACHED)
+
+
+@pytest.mark.parametrize(
+    ("degraded", "metric", "side"),
+    [
+        (Traffic(latency_p95=500), "latency_p95", "upper"),
+        (Traffic(error_ratio=0.3), "error_ratio", "upper"),
+        (Traffic(requests=1000), "requests", "upper"),
+        (Traffic(requests=0), "requests", "lower"),
+    ],
+)
+def test_a_warning_is_listed_once_and_clears_with_its_cause(degraded: Traffic, metric: str, side: str) -> None:
+    engine = engine_after(56, lambda minute: degraded if minute >= 50 else Traffic())
+    (warning,) = warnings_of(engine)
+    assert (warning.metric, warning.status, warning.limit.side) == (metric, InsightStatus.BREACHED, side)
+    assert not engine.insight_tracker.is_outdated(engine.history())
+    record_traffic(engine.analytics, 56, 60)
+    assert engine.insight_tracker.is_outdated(engine.history())
+    assert warnings_of(engine) == []
+
+
+def test_an_active_fault_causes_no_warning_and_a_long_one_suspends_the_insights() -> None:
+    broken = Traffic(latency_p95=5000, error_ratio=1)
+    engine = engine_after(55, lambda minute: broken if minute >= 50 else Traffic())
+    engine.register_faults([KnownFault("a", START + 3000)])
+    assert {insight.status for insight in engine.generate_insights()} == {InsightStatus.OK}
+    record_traffic(engine.analytics, 55, 65, lambda minute: broken)
+    assert engine.generate_insights() == []
+    assert engine.insight_tracker.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
+
+
+def test_a_degraded_endpoint_is_found_although_all_traffic_looks_healthy() -> None:
+    recording = ChaosAnalytics()
+    for minute in range(30):
+        record_traffic(recording, minute, minute + 1, lambda _: Traffic(requests=3000))
+        record_traffic(
+            recording,
+            minute,
+            minute + 1,
+            lambda now: Traffic(requests=60, latency_p95=900 if now >= 25 else 100),
+            endpoint="POST /pay",
+        )
+    (warning,) = warnings_of(AdvancedAnalyticsEngine(recording))
+    assert (warning.metric, warning.endpoints) == ('latency_p95{endpoint="POST /pay"}', ("POST /pay",))
+
+
+def test_an_objective_for_an_unknown_endpoint_is_reported() -> None:
+    metric = 'latency_p95{endpoint="GET /typo"}'
+    engine = engine_after(1, lambda minute: Traffic(), **{metric: 300})
+    engine.generate_insights()
+    assert engine.insight_tracker.missing[metric] is NoInsightReason.UNKNOWN_ENDPOINT
+
+
+def test_insights_are_compared_with_what_happened() -> None:
+    engine = engine_after(6)
+    engine.generate_insights()
+    record_traffic(engine.analytics, 6, 13, lambda minute: Traffic(latency_p95=1000))
+    engine.insight_tracker.check_due(engine.history())
+    past = {insight.metric: insight for insight in engine.insight_tracker.past}
+    assert past["error_ratio"].error_ratio == 0
+    latency = past["latency_p95"]
+    assert latency.actual == pytest.approx(1000, rel=0.2)
+    assert with_outcome(latency, latency.high).error_ratio == pytest.approx(1)
+    assert with_outcome(latency, (latency.low + latency.predicted) / 2).error_ratio == pytest.approx(0.5)
+
+
+def test_objectives_come_from_flags_or_the_config_file() -> None:
+    expected = {"latency_p95": 300, 'error_ratio{endpoint="GET /cart"}': 0.01}
+    flags = ("latency_p95=300", 'error_ratio{endpoint="GET /cart"}=0.01')
+    assert peer_settings({"objective": flags}).objective == expected
+    assert peer_settings({}, {"objective": expected}).objective == expected
+
+
+@pytest.mark.parametrize(
+    "text", ["latency=300", "latency_p95", "latency_p95=fast", "error_ratio=5", 'cpu_percent{endpoint="a"}=5']
+)
+def test_an_invalid_objective_is_refused(text: str) -> None:
+    with pytest.raises(UsageError, match="expected"):
+        peer_settings({"objective": (text,)})
