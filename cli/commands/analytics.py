@@ -30,7 +30,7 @@ from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
 from raftchaos.cli.timeparse import parse_time_option
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import NoInsightReason
+from raftchaos.model.api.analytics import AnomalyType, NoInsightReason
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
@@ -210,8 +210,9 @@ def _show_table_or_message(output: str, response: AnalyticsResponse, rows: Table
 
 
 def _affected_metrics(anomaly: Anomaly) -> str:
-    """Return the anomaly's metric. If it affects more than two metrics, return all of them, joined by arrows."""
-    return escape(" → ".join(anomaly.affected) if len(anomaly.affected) > 2 else anomaly.metric)
+    """Return the path of a cascading failure, or the metrics of any other anomaly."""
+    separator = " → " if anomaly.type is AnomalyType.CASCADING_FAILURE else ", "
+    return escape(separator.join(anomaly.affected) or anomaly.metric)
 
 
 @click.command("forecast")

@@ -15,16 +15,19 @@ import numpy as np
 
 from raftchaos import limits
 from raftchaos.analytics.anomalies.cascade import CascadeDetector
+from raftchaos.analytics.anomalies.counts import WARMUP_MINUTES as COUNT_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.anomalies.errors import ErrorRateDetector
 from raftchaos.analytics.anomalies.exhaustion import ExhaustionDetector
 from raftchaos.analytics.anomalies.incidents import IncidentTracker
+from raftchaos.analytics.anomalies.latency import WARMUP_MINUTES as LATENCY_WARMUP_MINUTES
 from raftchaos.analytics.anomalies.latency import LatencyDetector
 from raftchaos.analytics.anomalies.signal import Signal
+from raftchaos.analytics.anomalies.warm_up import WarmUpDetector
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.series import Floats
-from raftchaos.model.api.analytics import Anomaly
+from raftchaos.model.api.analytics import Anomaly, AnomalyType
 from raftchaos.model.recorded_metrics import EXHAUSTIBLE_RESOURCES, with_endpoint
 
 MINUTE: Final = 60
@@ -58,6 +61,7 @@ class IncidentDetector:
         self._count_detectors: dict[str, CountDetector] = {}
         self._latency_detectors: dict[str, LatencyDetector] = {}
         self._error_detectors: dict[str, ErrorRateDetector] = {}
+        self._warm_up_detectors: dict[tuple[str, str], WarmUpDetector] = {}
         self._resource_detectors = {
             metric: ExhaustionDetector(metric, limit) for metric, limit in RESOURCE_LIMITS.items()
         }
@@ -121,6 +125,10 @@ class IncidentDetector:
             time = start + index * MINUTE
             for metric, (update, service) in detectors.items():
                 yield from self._record_signal(update(time, float(values_by_metric[metric][index])), service)
+            for (metric, endpoint), detector in self._warm_up_detectors.items():
+                _, requests = request_counts[endpoint]
+                signal = detector.update(time, float(values_by_metric[metric][index]), float(requests[index]))
+                yield from self._record_signal(signal, endpoint)
             for endpoint, (error_counts, requests) in request_counts.items():
                 yield from self._record_signal(
                     self._error_detectors[endpoint].update(time, float(error_counts[index]), float(requests[index])),
@@ -148,6 +156,10 @@ class IncidentDetector:
         }
         self._latency_detectors = {
             name: self._latency_detectors.get(name) or LatencyDetector(name) for name in endpoint_by_metric
+        }
+        self._warm_up_detectors = {
+            (name, endpoint): self._warm_up_detectors.get((name, endpoint)) or _warm_up_detector(name)
+            for name, endpoint in {REQUEST_EVENTS_METRIC: "", **endpoint_by_metric}.items()
         }
         detectors = self._count_detectors | self._latency_detectors | self._resource_detectors
         return {name: (detector.update, endpoint_by_metric.get(name, "")) for name, detector in detectors.items()}
@@ -186,3 +198,9 @@ class IncidentDetector:
     def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:
             yield from self.incidents.observe(signal, self._analytics.faults, node=self.node, service=service)
+
+
+def _warm_up_detector(metric: str) -> WarmUpDetector:
+    if metric == REQUEST_EVENTS_METRIC:
+        return WarmUpDetector(AnomalyType.EVENT_SPIKE, metric, COUNT_WARMUP_MINUTES)
+    return WarmUpDetector(AnomalyType.LATENCY, metric, LATENCY_WARMUP_MINUTES)

@@ -1,7 +1,8 @@
 """Groups the signals of detectors into incidents, and records which injected faults explain them.
 
 A *signal* is a detector's report that one time step was anomalous. An *incident* is a sequence of signals with the same
-type, metric, node and service; the API calls it an `Anomaly`.
+type, metric, node and service; the API calls it an `Anomaly`. One event usually shows in the metric of all traffic and
+in those of its endpoints. Their signals form a single incident, which lists the metrics in `affected`.
 """
 
 from __future__ import annotations
@@ -16,9 +17,11 @@ from msgspec.structs import replace
 from raftchaos.analytics.anomalies.signal import Signal
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.model.api.analytics import Anomaly, AnomalyType
+from raftchaos.model.recorded_metrics import base_name
 
 CLOSE_AFTER_SECONDS: Final = 300.0
 """An incident is closed after this long without a signal."""
+_SAME_ONSET_SECONDS: Final = 120.0  # The detectors of several endpoints notice one event within this time.
 MAX_OPEN_INCIDENTS: Final = 1_000
 """At this limit, opening another incident first closes the one that has gone longest without a signal."""
 MAX_CLOSED_INCIDENTS: Final = 1_000
@@ -67,16 +70,16 @@ class IncidentTracker:
     def observe(
         self, signal: Signal, faults: Iterable[KnownFault] = (), *, node: str = "", service: str = ""
     ) -> list[Anomaly]:
-        """Add a signal to the open incident with the same type, metric, node and service, or open a new incident."""
+        """Add a signal to the open incident to which it belongs, or open a new incident."""
         changed = self.advance(signal.time)
-        key = (signal.type, signal.metric, node, service)
-        existing = self._open.pop(key, None)
         if signal.type is AnomalyType.CASCADING_FAILURE:
             services = signal.affected
         else:
             services = (service,) if service else ()
         nodes = (node,) if node else ()
         causes = tuple(sorted(fault.id for fault in faults if fault.explains(signal.time, nodes, services)))
+        key = self._incident_key(signal, node, service, is_expected=bool(causes))
+        existing = self._open.pop(key, None)
         if existing is None:
             while len(self._open) >= MAX_OPEN_INCIDENTS:
                 changed.append(self._close(next(iter(self._open))))
@@ -110,6 +113,29 @@ class IncidentTracker:
             key=lambda incident: (incident.expected, -incident.severity, incident.opened_at),
         )
 
+    def _incident_key(self, signal: Signal, node: str, service: str, *, is_expected: bool) -> tuple[str, ...]:
+        """Return the key of the open incident to which a signal belongs, or a new key."""
+        own_key = (signal.type, signal.metric, node, service)
+        if own_key in self._open:
+            return own_key
+        of_other_metrics = {
+            key: incident
+            for key, incident in self._open.items()
+            if (incident.type, incident.node) == (signal.type, node)
+            and incident.metric != signal.metric
+            and _total_of(incident.metric) == _total_of(signal.metric)
+        }
+        for key, incident in of_other_metrics.items():
+            if signal.metric in incident.affected:
+                return key
+        onset = signal.time if signal.since is None else signal.since
+        for key, incident in of_other_metrics.items():
+            began_together = onset - incident.opened_at <= _SAME_ONSET_SECONDS
+            is_total_and_its_first_part = len(incident.affected) == 1 and not (service and incident.service)
+            if incident.expected == is_expected and (began_together or is_total_and_its_first_part):
+                return key
+        return own_key
+
     def _close(self, key: tuple[str, ...]) -> Anomaly:
         incident = self._open.pop(key)
         closed = replace(incident, closed_at=incident.updated_at)
@@ -117,6 +143,11 @@ class IncidentTracker:
         while len(self._closed) > MAX_CLOSED_INCIDENTS:
             self._closed.popitem(last=False)
         return closed
+
+
+def _total_of(metric: str) -> str:
+    """Return the metric that covers `metric` together with those of all other endpoints or event types."""
+    return "total_events" if metric.startswith("events.") else base_name(metric)
 
 
 def _new_incident(signal: Signal, causes: tuple[str, ...], node: str, service: str) -> Anomaly:
@@ -148,6 +179,6 @@ def _updated_incident(incident: Anomaly, signal: Signal, causes: tuple[str, ...]
         severity=max(incident.severity, signal.severity),
         expected=incident.expected and bool(causes),
         explained_by=tuple(sorted({*incident.explained_by, *causes})),
-        affected=tuple(dict.fromkeys((*incident.affected, *signal.affected))),
+        affected=tuple(dict.fromkeys((*incident.affected, *(signal.affected or (signal.metric,))))),
         evidence=dict(signal.evidence) if is_most_severe else incident.evidence,
     )

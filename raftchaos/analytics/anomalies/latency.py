@@ -40,6 +40,8 @@ An alarm ends when the latest minute's residual falls below half the logarithm o
 """
 INITIAL_BASELINE_MINUTES: Final = 60
 """The number of recent minutes that define the usual latency during the first day."""
+WARMUP_MINUTES: Final = 160
+"""The minutes that are needed for the initial baseline, and then for a model of the residuals' tail."""
 RELEARN_AFTER_MINUTES: Final = 60
 """Once an alarm has lasted this long, each further minute is added to the baseline."""
 
@@ -47,7 +49,7 @@ RELEARN_AFTER_MINUTES: Final = 60
 class LatencyDetector:
     """Monitors one latency quantile, in milliseconds, minute by minute.
 
-    It can raise an alarm only after it has seen 160 minutes with requests.
+    It can raise an alarm only after it has seen `WARMUP_MINUTES` minutes with requests.
     """
 
     def __init__(self, metric: str) -> None:

@@ -76,10 +76,7 @@ def test_failing_requests_are_an_anomaly_and_cost_health() -> None:
     assert engine.get_anomalies(START) == []
     record_failures(analytics, 60, 3)
     anomalies = engine.get_anomalies(START)
-    assert {anomaly.metric for anomaly in anomalies if anomaly.type == "high_error_rate"} == {
-        "error_ratio",
-        'error_ratio{endpoint="/cart"}',
-    }
+    assert [anomaly.affected for anomaly in anomalies] == [("error_ratio", 'error_ratio{endpoint="/cart"}')]
     assert all(anomaly.node == "node-1" and not anomaly.expected for anomaly in anomalies)
     health = engine.calculate_health_score()
     assert health is not None

@@ -9,7 +9,6 @@ from pathlib import Path
 import msgspec
 import numpy as np
 import pytest
-from raftchaos.analytics.forecasts.model_cache import CachedModel
 
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
 from raftchaos.analytics.forecasts.backtest import interval_multiplier

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 import numpy as np
+import pytest
 
 from raftchaos import limits
 from raftchaos.analytics.anomalies import cascade
@@ -13,6 +14,7 @@ from raftchaos.analytics.anomalies.counts import CountDetector
 from raftchaos.analytics.incident_detector import IncidentDetector
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from tests.support.analytics.arrivals import arrivals_in_a_minute
+from tests.support.analytics.traffic import Traffic, record_traffic
 from tests.support.fakes.fake_clock import FakeClock
 
 START = 1_700_000_000 // 86_400 * 86_400
@@ -144,3 +146,41 @@ def test_a_minute_waits_for_late_buckets() -> None:
     harness.clock.now += 4.0
     harness.detector.advance()
     assert harness.detector._count_detectors["total_events"]._counts[-1] > 1000
+
+
+@pytest.mark.parametrize(
+    ("degraded", "anomaly_type"),
+    [
+        (Traffic(latency_p95=500), "latency_anomaly"),
+        (Traffic(requests=1000), "event_spike"),
+        (Traffic(error_ratio=0.3), "high_error_rate"),
+    ],
+)
+@pytest.mark.parametrize("onset_minute", [6, 170])
+def test_a_gross_anomaly_is_one_incident_from_the_first_minutes_on(
+    degraded: Traffic, anomaly_type: str, onset_minute: int
+) -> None:
+    recording = record_traffic(
+        ChaosAnalytics(), 0, onset_minute + 3, lambda minute: degraded if minute >= onset_minute else Traffic()
+    )
+    (incident,) = IncidentDetector(recording).advance()
+    assert incident.type == anomaly_type
+
+
+@pytest.mark.parametrize("requests", [2, 60, 600])
+def test_noisy_seasonal_traffic_raises_no_alarm_during_the_warm_up(requests: int) -> None:
+    def traffic_at(minute: float) -> Traffic:
+        swing = math.sin(2 * math.pi * minute / 15)
+        return Traffic(requests=requests * (1 + 0.5 * swing), latency_p95=100 + 30 * swing)
+
+    recording = record_traffic(ChaosAnalytics(), 0, 55, traffic_at, latency_sigma=0.8)
+    assert IncidentDetector(recording).advance() == []
+
+
+def test_a_lasting_incident_of_one_endpoint_does_not_hide_a_new_one_of_another() -> None:
+    recording = record_traffic(ChaosAnalytics(), 0, 20, lambda _: Traffic(error_ratio=1), endpoint="/old")
+    record_traffic(recording, 0, 20, lambda minute: Traffic(error_ratio=float(minute >= 15)), endpoint="/new")
+    assert [incident.affected for incident in IncidentDetector(recording).advance()] == [
+        ("error_ratio", 'error_ratio{endpoint="/old"}'),
+        ('error_ratio{endpoint="/new"}',),
+    ]
