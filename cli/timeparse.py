@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime
 
 from raftchaos.errors import UsageError
@@ -18,7 +19,7 @@ def parse_timestamp(text: str) -> float:
     try:
         number = float(text)
     except ValueError:
-        moment = datetime.fromisoformat(text)
+        moment = datetime.fromisoformat(f"{text}-01" if re.fullmatch(r"\d{4}-\d\d", text) else text)
         return (moment if moment.tzinfo else moment.replace(tzinfo=UTC)).timestamp()
     seconds = number if abs(number) < _MAX_EPOCH_SECONDS else number / 1000
     if not abs(seconds) < _MAX_EPOCH_SECONDS:

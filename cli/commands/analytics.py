@@ -1,17 +1,14 @@
 """`raftchaos analytics`: anomalies, health, forecasts and trends of recorded metrics or of a CSV file.
 
-Each *peer* (a running `raftchaos peer`) records metrics of its machine and of the traffic through its proxies.
-
-- `anomalies`, `insights` and `health` show what a peer has computed from these metrics.
+- `anomalies`, `insights` and `health` show what a peer has computed from its recorded metrics.
 - `impact` shows how a *task* (a submitted experiment) changed these metrics.
-- `forecast` and `trend` analyze a single recorded metric.
-- `decompose` splits a recorded metric or a CSV file into trend, seasons and remainder.
+- `decompose`, `trend`, `forecast` and `anomalies` analyze one series; see `raftchaos.cli.series_source`.
 - `detect` gives each row of a CSV file an anomaly score.
 """
 
 from __future__ import annotations
 
-import itertools
+import dataclasses
 import math
 import os
 import sys
@@ -21,24 +18,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
 
 import click
+from msgspec.structs import replace
 
 from raftchaos.cli.completion import complete_task, with_task_id
 from raftchaos.cli.connection import call_peer
 from raftchaos.cli.csv_readings import HEADER, Reading, parse_readings
 from raftchaos.cli.files import open_input
-from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
-from raftchaos.cli.timeparse import parse_time_option
+from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.series_source import SeriesSource, format_span, series_options, span_seconds
 from raftchaos.cli.views.output import checked_stdout, escape, format_utc, show, table
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import AnomalyType, NoInsightReason
+from raftchaos.model.recorded_metrics import unit_of
 
 if TYPE_CHECKING:
     from raftchaos.cli.views.output import TableContent
     from raftchaos.model.api.analytics import AnalyticsResponse, Anomalies, Anomaly, Decomposition, HealthScore, Impact
 
-HOURS_OPTION = click.option(
-    "--hours", type=click.FloatRange(0.02, 720), default=1.0, show_default=True, help="How far to look back."
-)
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
 """Labels that explain why a component of the health score has no data. Other components are shown by name alone."""
 _FIRST_ANALYSIS_SECONDS = 130.0
@@ -49,27 +45,67 @@ _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.UNKNOWN_ENDPOINT: "no request to this endpoint was recorded, so check its name in the objective",
     NoInsightReason.MODEL_FAILED: "the forecast failed, and the peer's log says why",
 }
-_DEFAULT_TREND_SECONDS = 3600.0
 _MAX_FORECAST_ROWS = 24
 _MAX_DECOMPOSITION_ROWS = 24  # This many rows fit on a screen.
-# The suffixes that `--period` accepts, with their lengths in seconds.
-_PERIOD_UNITS = (("d", 86_400), ("h", 3_600), ("m", 60))
-METRIC_ARGUMENT = click.argument("metric", metavar="METRIC")
+_MAX_ANOMALY_ROWS = 50
 
 
 @click.command("anomalies")
-@HOURS_OPTION
+@series_options(required=False)
+@click.option("--hours", type=click.FloatRange(0.02, 720), help="How far to look back, instead of --since.")
 @client_options
-def anomalies(hours: float, peers: str, output: str) -> None:
-    """Show the anomalies at a peer. Those that no injected fault explains come first, followed by the rest.
+def anomalies(source: SeriesSource, hours: float | None, peers: str, output: str) -> None:
+    """Show the incidents that a peer has detected, or the outliers and level shifts of one series.
 
-    Each of the two groups is sorted by decreasing severity.
+    Without an argument, the incidents of the last hour are listed: first those that no injected fault explains, and
+    then by severity. A series is given as for `decompose`.
 
     \b
     Example:
       raftchaos analytics anomalies --hours 24 --peer 127.0.0.1:7482
+      raftchaos analytics anomalies requests.csv
     """
-    response = call_peer(peers, lambda client: client.anomalies(time.time() - hours * 3600))
+    if hours is not None and source.start is not None:
+        raise UsageError("found both --hours and --since, expected one of them")
+    end = time.time() if source.end is None else source.end
+    if hours is not None:
+        source = dataclasses.replace(source, start=end - 3600 * hours)
+    if source.name:
+        _show_series_anomalies(source, peers, output)
+    else:
+        _show_incidents(end - 3600 if source.start is None else source.start, source.end, peers, output)
+
+
+def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> None:
+    from raftchaos.analytics.anomalies.retrospective import find_anomalies
+
+    _, decomposition = _decompose(source, peers)
+    found = find_anomalies(decomposition)
+    rows = table("since", "until", "type", "value", "usual", right=("value", "usual"))
+    largest = sorted(found, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]
+    for anomaly in sorted(largest, key=lambda anomaly: anomaly.start):
+        description = "outlier" if anomaly.type == "outlier" else "level shift"
+        rows.add_row(
+            format_utc(anomaly.start),
+            "" if anomaly.end is None else format_utc(anomaly.end),
+            f"{description} during a fault" if anomaly.expected else description,
+            f"{anomaly.value:.5g}",
+            f"{anomaly.usual:.5g}",
+        )
+    step = format_span(decomposition.step_seconds)
+    summary = f"Anomalies in {len(decomposition.trend):,} steps of {step}: {len(found) or 'none'}."
+    if len(largest) < len(found):
+        summary += f" These are the {len(largest)} largest. Use -o json for all."
+    show(output, {"anomalies": found}, *([rows] if found else []), summary, *_unit_note(decomposition.unit))
+
+
+def _show_incidents(start: float, end: float | None, peers: str, output: str) -> None:
+    response = call_peer(peers, lambda client: client.anomalies(start))
+    empty_message = _no_anomalies_message(response, round((time.time() - start) / 3600, 2))
+    if end is not None:
+        in_range = tuple(anomaly for anomaly in response.anomalies if anomaly.opened_at < end)
+        response = replace(response, anomalies=in_range)
+        empty_message = f"no anomalies were recorded from {format_utc(start)} to {format_utc(end)}"
     rows = table("id", "type", "metric", "node", "severity", "expected", "since", "until", "explained by")
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
@@ -90,7 +126,7 @@ def anomalies(hours: float, peers: str, output: str) -> None:
             until,
             causes,
         )
-    _show_table_or_message(output, response, rows, _no_anomalies_message(response, hours))
+    _show_table_or_message(output, response, rows, empty_message)
 
 
 def _no_anomalies_message(response: Anomalies, hours: float) -> str:
@@ -215,26 +251,45 @@ def _affected_metrics(anomaly: Anomaly) -> str:
     return escape(separator.join(anomaly.affected) or anomaly.metric)
 
 
+def _horizon_seconds(text: str) -> float:
+    return span_seconds(f"{text}m" if text[-1:].isdigit() else text)
+
+
+def _unit_note(unit: str) -> list[str]:
+    return [f"Unit: {escape(unit)}"] if unit else []
+
+
 @click.command("forecast")
-@METRIC_ARGUMENT
+@series_options()
 @click.option(
     "--horizon",
-    type=click.IntRange(1, 10_080),
-    metavar="N",
-    default=30,
-    show_default=True,
-    help="How many minutes to forecast.",
+    type=_horizon_seconds,
+    metavar="SPAN",
+    help="How far ahead: minutes, or a span such as 2d or 12mo (default: 30 minutes for a recorded metric, "
+    "otherwise a seventh of the history).",
 )
 @client_options
-def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
-    """Forecast the next minutes of a metric, with 80 % and 95 % prediction intervals.
+def forecast(source: SeriesSource, horizon: float | None, peers: str, output: str) -> None:
+    """Forecast a series, with 80 % and 95 % prediction intervals. The series is given as for `decompose`.
 
     \b
     Example:
       raftchaos analytics forecast latency_p95 --horizon 60
+      raftchaos analytics forecast requests.csv --horizon 2d
     """
-    response = call_peer(peers, lambda client: client.forecast(metric, horizon))
-    prediction = response.forecast
+    data: object
+    if source.is_recorded:
+        minutes = None if horizon is None else math.ceil(horizon / 60)
+        data = response = call_peer(
+            peers,
+            lambda client: client.forecast(
+                source.name, minutes, start=source.start, end=source.end, step=source.step, periods=source.periods
+            ),
+        )
+        prediction = response.forecast
+    else:
+        prediction = source.load().forecast(horizon)
+        data = {"forecast": prediction}
     rows = table("time", "expected", "80 %", "95 %", "naive", right=("expected", "naive"))
     stride = math.ceil(len(prediction.expected) / _MAX_FORECAST_ROWS)
     for point in prediction.expected[stride - 1 :: stride]:
@@ -244,33 +299,30 @@ def forecast(metric: str, horizon: int, peers: str, output: str) -> None:
         rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
     failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
     notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.models}")]
-    show(output, response, rows, *notes)
+    show(output, data, rows, *notes, *_unit_note(prediction.unit))
 
 
 @click.command("trend")
-@METRIC_ARGUMENT
-@click.option("--until", metavar="TIME", help="Only readings before this time (default: now).")
-@click.option(
-    "--since",
-    metavar="TIME",
-    help="Only readings from this time on: ISO 8601, or seconds since the epoch (default: an hour before --until).",
-)
+@series_options()
 @client_options
-def trend(metric: str, since: str | None, until: str | None, peers: str, output: str) -> None:
-    """Show whether a metric is rising, falling, flat or oscillating, with its rate, certainty and change points.
+def trend(source: SeriesSource, peers: str, output: str) -> None:
+    """Show whether a series is rising, falling, flat or oscillating, with its rate, certainty and change points.
+
+    The series is given as for `decompose`, but the default range of a recorded metric is the last hour.
 
     \b
     Example:
       raftchaos analytics trend error_ratio --since 2026-01-31T10:00:00Z
     """
-    start = parse_time_option(since, "--since")
-    end = parse_time_option(until, "--until")
-    end = time.time() if end is None else end
-    start = end - _DEFAULT_TREND_SECONDS if start is None else start
-    if start >= end:
-        raise UsageError(f"invalid time range {start:.0f} to {end:.0f}: expected a start before its end")
-    response = call_peer(peers, lambda client: client.trend(metric, start, end))
-    estimate = response.trend
+    data: object
+    if source.is_recorded:
+        data = response = call_peer(
+            peers, lambda client: client.trend(source.name, source.start, source.end, source.step, source.periods)
+        )
+        estimate = response.trend
+    else:
+        estimate = source.load().trend()
+        data = {"trend": estimate}
     rows = table(
         "direction", "confidence", "per hour", "95 % CI", "p", "readings", "independent", right=("confidence",)
     )
@@ -289,81 +341,46 @@ def trend(metric: str, since: str | None, until: str | None, peers: str, output:
         f"changed at {format_utc(change.at)}: {change.before:.5g} before, {change.after:.5g} after"
         for change in estimate.change_points
     ]
-    show(output, response, rows, *map(escape, (*changes, estimate.sentence)))
+    show(
+        output,
+        data,
+        rows,
+        *map(escape, (*changes, estimate.sentence)),
+        *_unit_note(unit_of(source.name) if source.is_recorded else ""),
+    )
 
 
 @click.command("decompose")
-@click.argument("source", metavar="METRIC|FILE.csv")
-@click.option("--since", metavar="TIME", help="Start here: ISO 8601, or seconds (default for a metric: a week ago).")
-@click.option("--until", metavar="TIME", help="Only readings before this time.")
-@click.option(
-    "--step", type=duration_seconds, metavar="SPAN", help="Time per reading, such as 5m (default: from the data)."
-)
-@click.option(
-    "--period",
-    "periods",
-    type=duration_seconds,
-    multiple=True,
-    metavar="SPAN",
-    help="Length of a season, such as 24h; repeatable (default: detected).",
-)
+@series_options()
 @click.option("--out", metavar="FILE", type=click.Path(path_type=Path), help="Also write every step to this CSV file.")
 @client_options
-def decompose(
-    source: str,
-    since: str | None,
-    until: str | None,
-    step: float | None,
-    periods: tuple[float, ...],
-    out: Path | None,
-    peers: str,
-    output: str,
-) -> None:
-    """Split a metric, or a file of `timestamp,value`, into trend, seasons and remainder.
+def decompose(source: SeriesSource, out: Path | None, peers: str, output: str) -> None:
+    """Split a series into trend, seasons and remainder. A season needs more than two of its periods.
 
-    To find a season, the data must cover more than two of its periods. A name that ends in .csv is read as a file, and
-    `-` is standard input; neither needs a peer.
+    The series is one of a peer's metrics (by default its last week), a .csv file of `timestamp,value` (`-` is standard
+    input), or with --prometheus a PromQL query (by default its last four weeks). Only the first needs a peer.
 
     \b
     Example:
       raftchaos analytics decompose latency_p95
       raftchaos analytics decompose requests.csv --period 24h --period 7d --out components.csv
+      raftchaos analytics decompose 'sum(rate(http_requests_total[5m]))' --prometheus http://localhost:9090
     """
-    start = parse_time_option(since, "--since")
-    end = parse_time_option(until, "--until")
-    if step is not None and (step < 1 or step % 1):
-        raise UsageError("--step must be a whole number of seconds, at least 1")
-    data: object
-    if source == "-" or source.lower().endswith(".csv"):
-        result = _decompose_file(Path(source), start, end, step, periods)
-        data = {"decomposition": result}
-    else:
-        step_seconds = None if step is None else int(step)
-        response = call_peer(peers, lambda client: client.decompose(source, start, end, step_seconds, periods))
-        result = response.decomposition
-        data = response
+    data, result = _decompose(source, peers)
     if out is not None:
         _write_csv(result, out)
     _show_decomposition(output, data, result)
 
 
-def _decompose_file(
-    file: Path, start: float | None, end: float | None, step: float | None, periods: tuple[float, ...]
-) -> Decomposition:
-    from raftchaos.analytics.forecasts import decomposition, imputation, results
-
-    start = -math.inf if start is None else start
-    end = math.inf if end is None else end
-    with open_input(file) as stream:
-        in_range = ((row.time, row.value) for row in parse_readings(stream, str(file)) if start <= row.time < end)
-        rows = list(itertools.islice(in_range, imputation.MAX_STEPS + 1))
-    if len(rows) > imputation.MAX_STEPS:
-        raise UsageError(
-            f"{file} has more than {imputation.MAX_STEPS:,} rows", hint="select a time range with --since and --until"
+def _decompose(source: SeriesSource, peers: str) -> tuple[object, Decomposition]:
+    """Return the document for JSON or YAML output, and the decomposition in it."""
+    if source.is_recorded:
+        response = call_peer(
+            peers, lambda client: client.decompose(source.name, source.start, source.end, source.step, source.periods)
         )
-    series = imputation.resample([timestamp for timestamp, _ in rows], [value for _, value in rows], step)
-    decomposed = decomposition.decompose(series, decomposition.periods_in_steps(periods, series.step))
-    return results.to_decomposition(file.name, decomposed)
+        return response, response.decomposition
+    result = source.load().decompose()
+    return {"decomposition": result}, result
 
 
 def _show_decomposition(output: str, data: object, result: Decomposition) -> None:
@@ -376,7 +393,7 @@ def _show_decomposition(output: str, data: object, result: Decomposition) -> Non
     summary = [
         f"The trend went from {result.trend[0]:.5g} to {result.trend[-1]:.5g} since {format_utc(result.start)}.",
         *(
-            f"The season of {_period_name(season.period_seconds)} ranges from {min(season.values):+.5g} to "
+            f"The season of {format_span(season.period_seconds)} ranges from {min(season.values):+.5g} to "
             f"{max(season.values):+.5g}; its strength is {season.strength:.2f} of 1."
             for season in result.seasons
         ),
@@ -386,7 +403,7 @@ def _show_decomposition(output: str, data: object, result: Decomposition) -> Non
         summary.append(
             f"These are the last {_MAX_DECOMPOSITION_ROWS} of {len(steps):,} steps. Use --out or -o json for all."
         )
-    show(output, data, rows, *map(escape, summary))
+    show(output, data, rows, *map(escape, summary), *_unit_note(result.unit))
 
 
 def _write_csv(result: Decomposition, file: Path) -> None:
@@ -400,22 +417,14 @@ def _write_csv(result: Decomposition, file: Path) -> None:
 
 
 def _column_names(result: Decomposition) -> tuple[str, ...]:
-    seasons = (f"season_{_period_name(season.period_seconds)}" for season in result.seasons)
+    seasons = (f"season_{format_span(season.period_seconds)}" for season in result.seasons)
     return ("observed", "trend", *seasons, "remainder")
 
 
 def _decomposition_steps(result: Decomposition) -> Iterator[tuple[float, tuple[float | None, ...]]]:
     """Yield the time of each step, and its values in the order of `_column_names`."""
     columns = (result.observed, result.trend, *(season.values for season in result.seasons), result.remainder)
-    for index, values in enumerate(zip(*columns, strict=True)):
-        yield result.start + index * result.step_seconds, values
-
-
-def _period_name(seconds: float) -> str:
-    for unit, size in _PERIOD_UNITS:
-        if seconds >= size:
-            return f"{seconds / size:.3g}{unit}"
-    return f"{seconds:.3g}s"
+    yield from zip(result.step_times(), zip(*columns, strict=True), strict=True)
 
 
 @click.group("analytics", cls=CommandGroup)

@@ -11,6 +11,7 @@ time, with NaN for gaps. Each value is called a *reading*.
 - `trends` tests for trends and finds change points, allowing for autocorrelation.
 - `forecasts` decomposes a series with STL and forecasts it with ARIMA.
 - `history` reads a metric without the injected faults, and `analyses` decomposes and forecasts it.
+- `external` analyzes readings from a file or from Prometheus.
 - `insights` compares forecasts with limits, and recommends what to do.
 - `relations` estimates the impact of an experiment, with confidence intervals.
 - `engine` is the facade that offers all of these analyses for one recording.

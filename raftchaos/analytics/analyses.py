@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.forecasts.decomposition import decompose, periods_in_steps
+from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
 from raftchaos.analytics.series import Series
@@ -36,7 +36,7 @@ def forecast_metric(
     """
     skipped_steps = max(0, int((start - series.end) // series.step))
     horizon = skipped_steps + math.ceil(seconds / series.step)
-    model = fit_model(series, horizon, periods_in_steps(periods, series.step))
+    model = fit_model(series, horizon, requested_periods(series, periods))
     forecast = to_forecast(metric, model, model.predict(horizon), value_bounds(metric))
     return replace(forecast, expected=forecast.expected[skipped_steps:], unit=unit_of(metric))
 
@@ -49,7 +49,7 @@ def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence
     Raises:
         UsageError: See `decompose`.
     """
-    result = to_decomposition(metric, decompose(series, periods_in_steps(periods, series.step)))
+    result = to_decomposition(metric, decompose(series, requested_periods(series, periods)))
     observed = raw.between(result.start, result.start + len(result.trend) * series.step)
     remainder = observed.values - result.trend
     for season in result.seasons:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from raftchaos import limits
 from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, decompose_metric, forecast_metric
+from raftchaos.analytics.forecasts.decomposition import requested_periods
 from raftchaos.analytics.history import History
 from raftchaos.analytics.incident_detector import RESOURCE_LIMITS, IncidentDetector
 from raftchaos.analytics.insights.assessment import assess_all
@@ -150,7 +151,9 @@ class AdvancedAnalyticsEngine:
         """Return the recording without the traffic that the faults have affected so far."""
         return History(self.analytics, self._affected_periods.measure())
 
-    def analyze_trend(self, metric: str, start: float, end: float, step: int | None = None) -> Trend:
+    def analyze_trend(
+        self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
+    ) -> Trend:
         """Return the trend of a metric. See `decompose` for the arguments, and `find_trend` for the method.
 
         Raises:
@@ -159,7 +162,7 @@ class AdvancedAnalyticsEngine:
         """
         # A slope can be estimated across gaps of any length.
         series = self.history().prepare(metric, self.clamp_start(start, end), end, step, max_missing_share=1.0)
-        trend: Trend = self._run_analysis(find_trend, series, metric)
+        trend: Trend = self._run_analysis(find_trend, series, metric, requested_periods(series, periods))
         return trend
 
     def decompose(

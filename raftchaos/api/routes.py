@@ -72,10 +72,11 @@ _SERIES_QUERY: Final = {
 _DECOMPOSITION_QUERY: Final = {
     **_RANGE_QUERY,
     "start": "seconds since 1970-01-01 UTC; default: a week before the end",
-    "stepSeconds": "the interval between readings; default: a minute, or the finest resolution stored for the range",
+    "stepSeconds": "the interval between readings; default: chosen from the data",
     "periodSeconds": "the lengths of the seasons, separated by commas; default: detected automatically",
 }
-_HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_NODE_QUERY}
+_HORIZON_QUERY: Final = {"horizon": f"minutes, 1 to {limits.MAX_FORECAST_MINUTES}; default: 30", **_DECOMPOSITION_QUERY}
+_TREND_QUERY: Final = {**_DECOMPOSITION_QUERY, **_RANGE_QUERY}
 _REPORT_QUERY: Final = {
     "soFar": "true: also report on a running task, covering its last 15 minutes",
     "anomalies": "false: leave out the anomalies, which can take seconds to compute",
@@ -251,7 +252,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         Role.VIEWER,
         forward_to_node(analytics.trend),
         analytics_types.TrendAnswer,
-        query=_RANGE_QUERY,
+        query=_TREND_QUERY,
     ),
     _api(
         "GET",

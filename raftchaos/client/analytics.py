@@ -65,11 +65,13 @@ class AnalyticsCalls(ClientBase):
         metric: str,
         start: float | None = None,
         end: float | None = None,
+        step: int | None = None,
+        periods: Sequence[float] = (),
         *,
         peer: str | None = None,
     ) -> TrendAnswer:
-        """Return the trend of a metric. An unknown metric raises NotFound, which lists the known ones."""
-        query = {"start": start, "end": end}
+        """Return the trend of a metric, by default in the last hour. Arguments and errors are those of `decompose`."""
+        query = _history_query(start, end, step, periods)
         return await self._query_analytics(f"/analytics/trends/{path_segment(metric)}", TrendAnswer, query, peer)
 
     async def decompose(
@@ -91,14 +93,24 @@ class AnalyticsCalls(ClientBase):
             NotFound: The metric is unknown.
             UsageError: The series is too short; the message gives the length that is needed.
         """
-        query = {"start": start, "end": end, "stepSeconds": step, "periodSeconds": ",".join(map(str, periods)) or None}
+        query = _history_query(start, end, step, periods)
         return await self._query_analytics(
             f"/analytics/decompositions/{path_segment(metric)}", DecompositionAnswer, query, peer
         )
 
-    async def forecast(self, metric: str, horizon: int | None = None, *, peer: str | None = None) -> ForecastAnswer:
-        """Forecast a metric for the next `horizon` minutes."""
-        query = {"horizon": horizon}
+    async def forecast(
+        self,
+        metric: str,
+        horizon: int | None = None,
+        *,
+        start: float | None = None,
+        end: float | None = None,
+        step: int | None = None,
+        periods: Sequence[float] = (),
+        peer: str | None = None,
+    ) -> ForecastAnswer:
+        """Forecast a metric for `horizon` minutes. The other arguments select its history, as for `decompose`."""
+        query = {"horizon": horizon, **_history_query(start, end, step, periods)}
         return await self._query_analytics(f"/analytics/forecasts/{path_segment(metric)}", ForecastAnswer, query, peer)
 
     async def insights(self, *, peer: str | None = None) -> Insights:
@@ -138,3 +150,9 @@ class AnalyticsCalls(ClientBase):
             request, peer=peer, attempt_timeout=_QUERY_TIMEOUT_SECONDS, timeout=timeout
         )
         return response
+
+
+def _history_query(
+    start: float | None, end: float | None, step: int | None, periods: Sequence[float]
+) -> dict[str, Any]:
+    return {"start": start, "end": end, "stepSeconds": step, "periodSeconds": ",".join(map(str, periods)) or None}

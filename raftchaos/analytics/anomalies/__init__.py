@@ -11,6 +11,7 @@ the API calls an anomaly. An incident is *expected* if an injected fault explain
 - `exhaustion` predicts that a resource will run out, with the Theil-Sen estimator.
 - `cascade` detects failures that spread between services, from their onsets and lagged correlations.
 - `detector` is a general-purpose detector that scores the readings of any metric.
+- `retrospective` finds the outliers and level shifts of a complete series.
 - `tail_score` computes the *surprise* of a value: -log10 of the probability of a value at least as large.
 - `windows` has the sliding windows in which detectors keep their history.
 - `signal` defines `Signal`, and `incidents` turns signals into incidents.

@@ -98,6 +98,14 @@ def periods_in_steps(periods_seconds: Sequence[float], step: float) -> list[int]
     return periods or None
 
 
+def requested_periods(series: Series, periods_seconds: Sequence[float]) -> list[int] | None:
+    """Return `periods_in_steps` for a series. Also raise UsageError if the series is too short for one of them."""
+    periods = periods_in_steps(periods_seconds, series.step)
+    if periods:
+        _check_periods(series, periods)
+    return periods
+
+
 def decompose(series: Series, periods: Sequence[int] | None = None) -> DecomposedSeries:
     """Decompose a series, which may have gaps. Outliers, such as an outage, end up in the remainder.
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from collections.abc import Sequence
 from typing import Literal
 
 import numpy as np
@@ -71,8 +72,8 @@ _RATE_UNITS = (
 _TestName = Literal["generalisedLeastSquares", "mannKendall"]
 
 
-def find_trend(series: Series, metric: str = "value") -> Trend:
-    """Return the trend of a series.
+def find_trend(series: Series, metric: str = "value", periods: Sequence[int] | None = None) -> Trend:
+    """Return the trend of a series. `periods` are the lengths of its seasons in steps; by default they are detected.
 
     The detected seasons are removed with STL (seasonal-trend decomposition using LOESS). Outliers are left out, so an
     outage is reported through change points, not as a trend. A long series is downsampled to at most `MAX_POINTS`
@@ -87,11 +88,12 @@ def find_trend(series: Series, metric: str = "value") -> Trend:
       the standard deviation around the line is below 30% of the median. The confidence is the probability of both.
     - *unknown* otherwise, and with fewer than 10 readings or an effective sample size below 8.
     """
-    series = _resample_sparse(series)
+    if periods is None:
+        series = _resample_sparse(series)
     count = int(np.isfinite(series.values).sum())
     if count < MIN_READINGS:
         return _too_few_readings(metric, count)
-    prepared = prepare(series)
+    prepared = prepare(series, periods)
     adjusted = _remove_seasons(prepared)
     is_seasonal = bool(prepared.periods)
     # If all other readings are equal, the outliers are all that there is to describe.

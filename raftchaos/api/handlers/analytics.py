@@ -53,24 +53,13 @@ async def series(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def trend(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the trend of a metric."""
-    start, end = _range_parameters(context, request)
-    return await _query_analyst(context, "trend", metric=request.match_info["metric"], start=start, end=end)
+    return await _query_analyst(context, "trend", **_history_parameters(context, request, _HOUR_SECONDS))
 
 
 async def decomposition(context: Context, request: web.Request) -> web.StreamResponse:
     """Decompose a metric into trend, seasonal components and remainder."""
-    start, end = _range_parameters(context, request, limits.DECOMPOSITION_SECONDS)
-    if "start" not in request.query:
-        step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
-        if step:  # Shorten the default range so that it fits into one response.
-            start = max(start, end - step * (_MAX_SERIES_POINTS - 1))
-    fields = {
-        "start": start,
-        "end": end,
-        "step": _step_parameter(request, start, end),
-        "periods": _periods_parameter(request),
-    }
-    return await _query_analyst(context, "decomposition", metric=request.match_info["metric"], **fields)
+    fields = _history_parameters(context, request, limits.DECOMPOSITION_SECONDS)
+    return await _query_analyst(context, "decomposition", **fields)
 
 
 async def forecast(context: Context, request: web.Request) -> web.StreamResponse:
@@ -78,7 +67,8 @@ async def forecast(context: Context, request: web.Request) -> web.StreamResponse
     horizon = int_parameter(
         request, "horizon", _DEFAULT_HORIZON_MINUTES, minimum=1, maximum=limits.MAX_FORECAST_MINUTES
     )
-    return await _query_analyst(context, "forecast", metric=request.match_info["metric"], horizon=horizon)
+    fields = _history_parameters(context, request, limits.DECOMPOSITION_SECONDS)
+    return await _query_analyst(context, "forecast", horizon=horizon, **fields)
 
 
 async def insights(context: Context, request: web.Request) -> web.StreamResponse:
@@ -105,6 +95,22 @@ async def impact(context: Context, request: web.Request) -> web.StreamResponse:
 
 async def _query_analyst(context: Context, query_name: str, **fields: Any) -> web.StreamResponse:
     return web.json_response(body=await context.services.analyst.query(query_name, **fields))
+
+
+def _history_parameters(context: Context, request: web.Request, default_seconds: float) -> dict[str, Any]:
+    """Return the metric, range, step and periods to analyze. Raise UsageError if one is invalid."""
+    start, end = _range_parameters(context, request, default_seconds)
+    if "start" not in request.query:
+        step = int_parameter(request, "stepSeconds", 0, minimum=0, maximum=_MAX_STEP_SECONDS)
+        if step:  # Shorten the default range so that it fits into one response.
+            start = max(start, end - step * (_MAX_SERIES_POINTS - 1))
+    return {
+        "metric": request.match_info["metric"],
+        "start": start,
+        "end": end,
+        "step": _step_parameter(request, start, end),
+        "periods": _periods_parameter(request),
+    }
 
 
 def _step_parameter(request: web.Request, start: float, end: float) -> int | None:

@@ -7,11 +7,14 @@ a time series, and a *season* is a pattern that repeats with a fixed period.
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Literal
+from typing import Final, Literal
 
 from msgspec import field
 
 from raftchaos.model.api.base import ApiObject, ApiResponse
+
+MONTH_SECONDS: Final = 2_629_746
+"""The average length of a month, which is the step of monthly readings."""
 
 
 class AnalyticsResponse(ApiResponse, frozen=True, kw_only=True):
@@ -178,6 +181,27 @@ class Decomposition(ApiObject, frozen=True):
     """The unit of the values, if it is known: `ms`, `s`, `%`, `ratio`, `files` or `per minute`."""
     fault_periods: tuple[tuple[float, float], ...] = ()
     """The start and end of each period that injected faults affected. Trend and seasons are estimated without them."""
+    times: tuple[float, ...] | None = None
+    """The start of each step, if the steps are calendar months or years, whose lengths differ."""
+
+    def step_times(self) -> list[float]:
+        """Return the start of each step."""
+        return list(self.times or (self.start + index * self.step_seconds for index in range(len(self.trend))))
+
+
+class SeriesAnomaly(ApiObject, frozen=True):
+    """A run of outliers, or a lasting jump, in a decomposed series."""
+
+    type: Literal["outlier", "levelShift"]
+    start: float
+    end: float | None
+    """The end of the last outlier's step, or null for a level shift."""
+    value: float
+    """The most extreme outlier, or the first reading at the new level."""
+    usual: float
+    """What `value` would have been without the anomaly."""
+    expected: bool
+    """Whether it coincides with an injected fault."""
 
 
 class DecompositionAnswer(AnalyticsResponse, frozen=True, kw_only=True):
@@ -301,7 +325,10 @@ class Insight(ApiObject, frozen=True):
     """The upper bound of the 95% prediction interval."""
     limit: Limit
     crossing_probability: float
-    """The probability that the metric is beyond its limit, at the worst step of the forecast."""
+    """The probability that the metric is beyond its limit, at the worst step of the forecast.
+
+    It is above 0.8 only for a warning, and capped at that value while a rise may be part of an unknown season.
+    """
     crossing: Crossing | None
     """When the limit may be crossed, or null if it already is or probably will not be."""
     recommendation: str = ""

@@ -1,4 +1,4 @@
-"""Tests of `raftchaos analytics detect` and `decompose` on valid and invalid files, and of timestamp parsing."""
+"""Tests of `raftchaos analytics` on valid and invalid files, and of timestamp parsing."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from raftchaos.cli.timeparse import parse_timestamp
@@ -128,3 +129,53 @@ def test_a_file_is_decomposed_without_a_peer(raftchaos, tmp_path: Path) -> None:
     assert "it has 96 readings, and at least 337 are needed" in refused.err
     file.write_text(HEADER)
     assert "it has 0 readings, and at least 10 are needed" in raftchaos("analytics", "decompose", str(file)).err
+
+
+@pytest.mark.parametrize("frequency", ["MS", "ME", "QS"])
+def test_a_file_keeps_its_calendar(raftchaos, tmp_path: Path, frequency: str) -> None:  # type: ignore[no-untyped-def]
+    dates = pd.date_range("1962-02-01", "1982-01-31", freq=frequency, tz="UTC")
+    past = dates[dates < "1981-02-01"]
+    values = 20 + 5 * np.sin(2 * np.pi * past.month / 12) + np.random.default_rng(1).normal(0, 0.2, len(past))
+    file = tmp_path / "monthly.csv"
+    file.write_text(HEADER + "".join(f"{date:%Y-%m-%d},{value}\n" for date, value in zip(past, values, strict=True)))
+    decomposed = raftchaos("analytics", "decompose", str(file)).out
+    assert "The season of 1y ranges" in decomposed
+    assert f"{past[-1]:%Y-%m-%d} 00:00:00Z" in decomposed
+    result = raftchaos("analytics", "forecast", str(file), "--horizon", "1y", "--period", "12mo", "-o", "json")
+    points = json.loads(result.out)["forecast"]["expected"]
+    assert [point["at"] for point in points] == [date.timestamp() for date in dates[len(past) :]]
+    assert "expected at least one step" in raftchaos("analytics", "forecast", str(file), "--horizon", "12").err
+
+
+def test_the_anomalies_of_a_file_are_its_outliers_and_level_shifts(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    values = 100 + 20 * np.sin(2 * np.pi * np.arange(480) / 24) + np.random.default_rng(1).normal(size=480)
+    values[114:116] += 30  # This is within the daily range, but at its lowest point.
+    values[300:] += 60
+    file = tmp_path / "requests.csv"
+    file.write_text(HEADER + "".join(f"{3600 * hour},{value}\n" for hour, value in enumerate(values)))
+    anomalies = json.loads(raftchaos("analytics", "anomalies", str(file), "-o", "json").out)["anomalies"]
+    assert [(anomaly["type"], anomaly["start"] / 3600) for anomaly in anomalies] == [
+        ("outlier", 114),
+        ("levelShift", 300),
+    ]
+    assert "of 1h: none" in raftchaos("analytics", "anomalies", str(file), "--until", str(3600 * 110)).out
+
+
+@pytest.mark.parametrize("command", ["decompose", "trend", "forecast", "anomalies"])
+@pytest.mark.parametrize(
+    ("times", "options", "message"),
+    [
+        ([], [], "too short"),
+        (range(5), [], "too short"),
+        (range(1900, 2000), [], "could be dates or seconds"),
+        ([*range(50), *range(50)], [], "several series"),
+        (range(50), ["--period", "40s"], "at least 81 are needed"),
+    ],
+)
+def test_short_or_ambiguous_input_is_refused(  # type: ignore[no-untyped-def]
+    raftchaos, tmp_path: Path, command: str, times: list[int], options: list[str], message: str
+) -> None:
+    file = tmp_path / "data.csv"
+    file.write_text(HEADER + "".join(f"{time},{time % 7}\n" for time in times))
+    result = raftchaos("analytics", command, str(file), *options)
+    assert (result.code, message in result.err) == (2, True), result.err

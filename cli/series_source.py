@@ -1,0 +1,163 @@
+"""The input that `analytics decompose`, `trend`, `forecast` and `anomalies` share, and its options.
+
+A series is a metric that a peer has recorded, a CSV file, or a PromQL range query.
+"""
+
+from __future__ import annotations
+
+import functools
+import itertools
+import math
+import re
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from raftchaos.cli.csv_readings import parse_readings
+from raftchaos.cli.files import open_input
+from raftchaos.cli.options import duration_seconds
+from raftchaos.cli.timeparse import parse_time_option
+from raftchaos.errors import UsageError
+from raftchaos.model.api.analytics import MONTH_SECONDS
+
+if TYPE_CHECKING:
+    from raftchaos.analytics.external import ExternalSeries
+
+_CALENDAR_UNITS: Final = {"y": 12 * MONTH_SECONDS, "mo": MONTH_SECONDS, "w": 7 * 86_400}
+_PROMETHEUS_DEFAULT_SECONDS: Final = 28 * 86_400  # A weekly season needs more than two weeks.
+_PROMETHEUS_DEFAULT_STEPS: Final = 10_000
+_DATE_AS_NUMBER: Final = re.compile(r"(1\d|20)\d\d((0[1-9]|1[0-2])([0-3]\d)?)?")
+
+
+@dataclass(frozen=True)
+class SeriesSource:
+    """A series as the user has named it. Times are in seconds since the epoch, and lengths in seconds."""
+
+    name: str
+    prometheus_url: str | None
+    start: float | None
+    end: float | None
+    step: int | None
+    periods: tuple[float, ...]
+
+    @property
+    def is_recorded(self) -> bool:
+        """Whether the series is a metric of a peer."""
+        return self.prometheus_url is None and self.name != "-" and not self.name.lower().endswith(".csv")
+
+    def load(self) -> ExternalSeries:
+        """Read the file, or run the query. Raises UsageError if that fails or its result is ambiguous."""
+        from raftchaos.analytics.external import ExternalSeries
+
+        if self.prometheus_url is not None:
+            return ExternalSeries(self.name, self._query(self.prometheus_url), self.step, self.periods)
+        name = "the input" if self.name == "-" else Path(self.name).name
+        return ExternalSeries(name, self._read_file(), self.step, self.periods)
+
+    def _query(self, url: str) -> list[tuple[float, float]]:
+        from raftchaos.cli.prometheus_query import query_range
+
+        end = time.time() if self.end is None else self.end
+        default_seconds = min(_PROMETHEUS_DEFAULT_SECONDS, _PROMETHEUS_DEFAULT_STEPS * (self.step or math.inf))
+        return query_range(url, self.name, end - default_seconds if self.start is None else self.start, end, self.step)
+
+    def _read_file(self) -> list[tuple[float, float]]:
+        from raftchaos.analytics.forecasts.imputation import MAX_STEPS
+
+        start = -math.inf if self.start is None else self.start
+        end = math.inf if self.end is None else self.end
+        with open_input(Path(self.name)) as stream:
+            in_range = ((row.time, row.value) for row in parse_readings(stream, self.name) if start <= row.time < end)
+            readings = list(itertools.islice(in_range, MAX_STEPS + 1))
+        if len(readings) > MAX_STEPS:
+            raise UsageError(
+                f"{self.name} has more than {MAX_STEPS:,} rows", hint="select a time range with --since and --until"
+            )
+        self._refuse_ambiguous([timestamp for timestamp, _ in readings])
+        return readings
+
+    def _refuse_ambiguous(self, times: Sequence[float]) -> None:
+        if times and all(_DATE_AS_NUMBER.fullmatch(f"{timestamp:.15g}") for timestamp in times):
+            raise UsageError(
+                f"the times in {self.name}, such as {times[0]:.0f}, could be dates or seconds since 1970",
+                hint="write dates as 2026-01-31",
+            )
+        if times and self.step is None and len(times) >= 2 * len(set(times)):
+            raise UsageError(
+                f"{self.name} has {len(times):,} rows for {len(set(times)):,} times, so it may hold several series",
+                hint="keep the rows of one series, or give --step to average the rows of each step",
+            )
+
+
+def span_seconds(text: str) -> float:
+    """Parse a length of time as `duration_seconds` does, or in weeks, months or years: 2w, 12mo, 11y."""
+    match = re.fullmatch(r"(\d{1,4})(y|mo|w)", text)
+    return int(match[1]) * _CALENDAR_UNITS[match[2]] if match else duration_seconds(text)
+
+
+def format_span(seconds: float) -> str:
+    """Format a length of time in the notation of `span_seconds`."""
+    for unit, size in (("y", 12 * MONTH_SECONDS), ("mo", MONTH_SECONDS), ("d", 86_400), ("h", 3_600), ("m", 60)):
+        count = seconds / size
+        if count >= 1 and math.isclose(count, round(count)):
+            return f"{count:.0f}{unit}"
+    return f"{seconds:.10g}s"
+
+
+def series_options(*, required: bool = True) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return a decorator that gives a command the argument and options of a series, as its parameter `source`."""
+
+    def decorate(command: Callable[..., None]) -> Callable[..., None]:
+        metavar = "METRIC|FILE.csv|PROMQL"
+
+        @click.argument("name", metavar=metavar if required else f"[{metavar}]", required=required)
+        @click.option("--prometheus", metavar="URL", help="Run the argument as a PromQL range query on this server.")
+        @click.option(
+            "--since", metavar="TIME", help="Only readings from this time on: ISO 8601, or seconds since 1970."
+        )
+        @click.option("--until", metavar="TIME", help="Only readings before this time.")
+        @click.option(
+            "--step", type=span_seconds, metavar="SPAN", help="Time per reading, such as 5m (default: from the data)."
+        )
+        @click.option(
+            "--period",
+            "periods",
+            type=span_seconds,
+            multiple=True,
+            metavar="SPAN",
+            help="Length of a season, such as 24h or 1y; repeatable (default: detected).",
+        )
+        @functools.wraps(command)
+        def with_source(
+            *,
+            name: str | None,
+            prometheus: str | None,
+            since: str | None,
+            until: str | None,
+            step: float | None,
+            periods: tuple[float, ...],
+            **others: Any,
+        ) -> None:
+            start = parse_time_option(since, "--since")
+            end = parse_time_option(until, "--until")
+            if start is not None and end is not None and start >= end:
+                raise UsageError(f"invalid time range {since} to {until}: expected a start before its end")
+            if step is not None and (step < 1 or step % 1):
+                raise UsageError("--step must be a whole number of seconds, at least 1")
+            if not name and (required or prometheus or step or periods):
+                raise UsageError("found no series, expected a metric, a CSV file or a PromQL query as the argument")
+            source = SeriesSource(name or "", prometheus, start, end, int(step) if step else None, periods)
+            if source.is_recorded and re.search(r"[(\[/]", source.name.partition("{")[0]):
+                raise UsageError(
+                    f"found {name!r:.100}, which is not the name of a recorded metric",
+                    hint="add --prometheus URL for a PromQL query; the name of a file must end in .csv",
+                )
+            command(source=source, **others)
+
+        return with_source
+
+    return decorate
