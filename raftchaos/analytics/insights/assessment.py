@@ -37,7 +37,7 @@ HORIZON_SECONDS: Final = 1800
 _WARNING_PROBABILITY: Final = 0.8
 _WATCH_PROBABILITY: Final = 0.25
 _MIN_USED_HEADROOM: Final = 0.3
-"""A recent trend is continued only once it has come this far toward the limit. Smaller ones usually turn around."""
+"""A rise causes a warning only once it has come this far from the usual range toward the limit."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated every few minutes.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
 _NOISE_QUANTILE: Final = 0.9  # Larger differences between consecutive readings are clipped to estimate the noise.
@@ -84,14 +84,10 @@ def assess(subject: Subject) -> Assessment:
     series = subject.series
     forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
     decomposition = decompose_metric(subject.metric, series, subject.raw)
-    candidates = [_compare(subject, forecast, limit) for limit in subject.baseline.limits]
-    continued = extrapolate_recent_trend(series, decomposition, forecast.expected, value_bounds(subject.metric))
-    if continued is not None:
-        candidates += [
-            _compare(subject, replace(forecast, expected=continued), limit)
-            for limit in subject.baseline.limits
-            if subject.baseline.used_headroom(continued[0].value, limit) >= _MIN_USED_HEADROOM
-        ]
+    forecasts = [forecast]
+    if continued := extrapolate_recent_trend(series, decomposition, forecast.expected, value_bounds(subject.metric)):
+        forecasts.append(replace(forecast, expected=continued))
+    candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
     insight = min(candidates, key=urgency_rank)
     return Assessment(
         replace(insight, recommendation=wording.recommendation(insight)), _latest_components(subject, decomposition)
@@ -123,7 +119,9 @@ def is_breached(series: Series, limit: Limit) -> bool:
 
 def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
     current = current_value(subject.series)
-    probability = max(_probability_beyond(point, limit) for point in forecast.expected)
+    probability = _probability_beyond(forecast.expected, limit)
+    if not _may_warn_ahead(subject.baseline, forecast, limit):
+        probability = min(probability, _WARNING_PROBABILITY)
     if is_breached(subject.series, limit):
         status = InsightStatus.BREACHED
         probability = 1.0
@@ -154,11 +152,33 @@ def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
     )
 
 
-def _probability_beyond(point: ForecastPoint, limit: Limit) -> float:
-    """Return the probability of a reading beyond the limit, by a normal approximation on the limit's side."""
-    margin = point.high80 - point.value if limit.value > point.value else point.value - point.low80
-    excess = limit.excess(point.value)
-    return NormalDist().cdf(_Z_80 * excess / margin) if margin > 0 else float(excess > 0)
+def _may_warn_ahead(baseline: Baseline, forecast: Forecast, limit: Limit) -> bool:
+    """Return whether a predicted crossing is enough for a warning.
+
+    Until a season has been seen twice, its flanks look like trends, and the forecast overstates the probability. The
+    metric must therefore have left its usual range already. Falling traffic never qualifies, as it falls every evening.
+    """
+    if limit.side == "lower":
+        return False
+    is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
+    return is_exceeded_at_usual_peaks or baseline.used_headroom(forecast.expected[0].value, limit) >= _MIN_USED_HEADROOM
+
+
+def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:
+    """Return the highest probability that the level is beyond the limit, by a normal approximation.
+
+    A prediction interval is that of one reading. The level is an average of several, which removes most of their noise.
+    That noise is taken to be the forecast's smallest variance.
+    """
+    # The wider side of an interval is the one that the metric's bounds have not clipped.
+    variances = [(max(point.high80 - point.value, point.value - point.low80) / _Z_80) ** 2 for point in points]
+    averaged_out = (1 - 1 / CURRENT_READINGS) * min(variances)
+    probabilities = []
+    for point, variance in zip(points, variances, strict=True):
+        excess = limit.excess(point.value)
+        deviation = math.sqrt(variance - averaged_out)
+        probabilities.append(NormalDist().cdf(excess / deviation) if deviation else float(excess > 0))
+    return max(probabilities)
 
 
 def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:

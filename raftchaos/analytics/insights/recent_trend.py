@@ -2,7 +2,7 @@
 
 A model of the whole history gives such a change almost no weight, because the metric was flat for most of the time.
 This module fits a segmented regression to the latest readings: constant until an unknown onset, and linear from there
-(Hudson 1966). The fit counts only if it is clearly better than a sudden shift to a new level, which predicts nothing.
+(Hudson 1966). It is discarded if a sudden shift to a new level, which predicts no further change, fits clearly better.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from raftchaos.model.api.analytics import Decomposition, ForecastPoint
 _WINDOW_READINGS: Final = 60
 _MIN_TREND_READINGS: Final = 6
 _MIN_T_STATISTIC: Final = 4.0  # This is strict because the best of many onsets is chosen.
+_LEVEL_SHIFT_MARGIN: Final = 6.0  # In BIC; a difference this large is strong evidence (Kass & Raftery 1995).
 _OUTLIER_WINDOW_READINGS: Final = 5
 _OUTLIER_SIGMAS: Final = 6.0
 
@@ -54,7 +55,8 @@ def extrapolate_recent_trend(
 
     fit = OLS(values, design_matrix(times)).fit()
     best_level_shift = max(explained_share((times >= time).astype(np.float64)) for time in times[1:])
-    if abs(fit.params[1]) < _MIN_T_STATISTIC * fit.bse[1] or fit.rsquared <= best_level_shift:
+    fits_level_shift_better = 1 - fit.rsquared > (1 - best_level_shift) * np.exp(_LEVEL_SHIFT_MARGIN / len(values))
+    if abs(fit.params[1]) < _MIN_T_STATISTIC * fit.bse[1] or fits_level_shift_better:
         return None
 
     future = np.array([point.at for point in points])
