@@ -23,10 +23,14 @@ from raftchaos.analytics.forecasts.seasonality import interpolated
 from raftchaos.analytics.series import Floats
 from raftchaos.analytics.trends.significance import drift_test, least_squares
 
+FEW_READINGS: Final = 20
+"""Fewer readings, as after a structural break, say too little about their autocorrelation or their best scale."""
+
 _ARMA_ORDERS: Final = ((0, 0), (1, 0), (0, 1), (1, 1), (2, 0), (2, 1))  # (p, q); AR(2) can describe cycles
 _MAX_DIFFERENCES: Final = 2
 _KPSS_ALPHA: Final = 0.05
 _DRIFT_ALPHA: Final = 0.005  # strict, because a false drift grows with the horizon
+_MIN_DRIFT_ERRORS: Final = 2.0  # in standard errors
 _MIN_KPSS_READINGS: Final = 8  # fewer readings cannot reject stationarity at 5 %
 _READINGS_PER_PARAMETER: Final = 4  # a model with fewer readings per parameter is not tried
 _MAX_ITERATIONS: Final = 30  # if the optimizer needs more, the likelihood is nearly flat
@@ -51,6 +55,10 @@ class Order(NamedTuple):
     def diffuse_states(self) -> int:
         """The number of readings that it takes to determine the level and the slope."""
         return self.d + self.constant
+
+
+SMOOTHING_WITH_DRIFT: Final = Order(0, 1, 1, constant=True)
+"""The equivalent of exponential smoothing with drift, which suits most series."""
 
 
 class FitError(Exception):
@@ -99,6 +107,12 @@ class Arima:
             covariances = transition @ covariances @ transition.T + innovation_covariance
         return means, self.sigma * np.sqrt(variances)
 
+    def is_drift_clear(self, values: Floats) -> bool:
+        """Return whether the drift, which the model must have, is large compared with its standard error."""
+        baseline, filtered = self._filter(values, horizon=0)
+        drift = baseline[1] - baseline[0] + self.sigma * filtered.filtered_state[-1, -1]
+        return bool(abs(drift) > _MIN_DRIFT_ERRORS * self.sigma * np.sqrt(filtered.filtered_state_cov[-1, -1, -1]))
+
     def impulse_response(self, horizon: int) -> Floats:
         """Return the effect of a unit innovation on the next `horizon` readings (the ψ weights), starting with 1."""
         from statsmodels.tsa.arima_process import arma2ma
@@ -140,7 +154,8 @@ def select_arima(values: Floats) -> Selection:
     count = int(np.isfinite(values).sum()) - d
     models = [simplest]
     failures = {}
-    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS):
+    # The differences of a noisy line need an MA term. Without it, the drift would rest on the first and last readings.
+    for order in (Order(p, d, q, constant) for p, q in _ARMA_ORDERS if q or not has_drift):
         if order == simplest.order or count < _READINGS_PER_PARAMETER * _parameter_count(order):
             continue
         try:
@@ -205,12 +220,23 @@ def fit_arima(values: Floats, order: Order) -> Arima:
 
 def _has_drift(values: Floats) -> bool:
     """Test whether the readings rise or fall steadily, either along a line or as a random walk."""
+    from scipy.stats import linregress
+
     positions = np.flatnonzero(np.isfinite(values))
     readings = values[positions]
-    if least_squares(positions.astype(np.float64), readings).p_value < _DRIFT_ALPHA:
+    if _is_constant(readings, values):
+        return False
+    if len(readings) < FEW_READINGS:
+        return bool(linregress(positions, readings / np.ptp(readings)).pvalue < _DRIFT_ALPHA)
+    if drift_test(np.diff(readings) / np.diff(positions)).p_value < _DRIFT_ALPHA:
         return True
-    increments = np.diff(readings) / np.diff(positions)
-    return len(increments) >= _MIN_KPSS_READINGS and drift_test(increments).p_value < _DRIFT_ALPHA
+    if least_squares(positions.astype(np.float64), readings).p_value >= _DRIFT_ALPHA:
+        return False
+    # A level that wanders beneath noise also seems to follow a line. Exponential smoothing allows for the wandering.
+    try:
+        return fit_arima(values, SMOOTHING_WITH_DRIFT).is_drift_clear(values)
+    except FitError:
+        return False
 
 
 def _baseline(values: Floats, order: Order) -> Floats:

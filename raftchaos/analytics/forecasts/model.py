@@ -15,7 +15,15 @@ from typing import Final, NamedTuple
 
 import numpy as np
 
-from raftchaos.analytics.forecasts.arima import Arima, FitError, Order, fit_arima, select_arima
+from raftchaos.analytics.forecasts.arima import (
+    FEW_READINGS,
+    SMOOTHING_WITH_DRIFT,
+    Arima,
+    FitError,
+    Order,
+    fit_arima,
+    select_arima,
+)
 from raftchaos.analytics.forecasts.backtest import MIN_SCORES, backtest, interval_multiplier
 from raftchaos.analytics.forecasts.decomposition import extend_seasons, readings_needed, split
 from raftchaos.analytics.forecasts.preparation import PreparedSeries, prepare, trim_gaps
@@ -28,11 +36,6 @@ MAX_HORIZON: Final = 10_080  # steps: a week of minutes
 MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit within seconds; older readings are ignored
 
 _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
-_SCALE_TEST_ORDER: Final = Order(0, 1, 1, constant=True)
-"""The model that is fitted to compare the linear and the log scale.
-
-It is equivalent to exponential smoothing with drift, which suits most series.
-"""
 _LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
 _SIMULATED_PATHS: Final = 2_000  # this many paths estimate a probability to about ±1 %
@@ -176,7 +179,7 @@ def fit_model(series: Series, horizon: int, periods: Sequence[int] | None = None
     periods = list(seasonal)
     start = regime_start(_adjust(values, seasonal))
     log_scale = False
-    if np.nanmin(values) > 0:
+    if np.nanmin(values) > 0 and np.isfinite(values[start:]).sum() >= FEW_READINGS:
         logarithms = np.log(values)
         log_seasonal = _seasons(logarithms, periods)
         log_adjusted = _adjust(logarithms, log_seasonal)
@@ -237,9 +240,9 @@ def _prefers_log_scale(adjusted: Floats, log_adjusted: Floats, logarithms: Float
     The Jacobian of the log transform is added to make the two AICc values comparable (Box & Cox 1964).
     """
     # Sum over the readings that the likelihood covers.
-    jacobian = 2 * float(logarithms[np.isfinite(logarithms)][_SCALE_TEST_ORDER.diffuse_states :].sum())
+    jacobian = 2 * float(logarithms[np.isfinite(logarithms)][SMOOTHING_WITH_DRIFT.diffuse_states :].sum())
     try:
-        log_aicc = fit_arima(log_adjusted, _SCALE_TEST_ORDER).aicc + jacobian
-        return log_aicc + _LOG_SCALE_MARGIN < fit_arima(adjusted, _SCALE_TEST_ORDER).aicc
+        log_aicc = fit_arima(log_adjusted, SMOOTHING_WITH_DRIFT).aicc + jacobian
+        return log_aicc + _LOG_SCALE_MARGIN < fit_arima(adjusted, SMOOTHING_WITH_DRIFT).aicc
     except FitError:
         return False

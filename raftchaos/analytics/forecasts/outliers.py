@@ -14,14 +14,15 @@ from typing import Final
 
 import numpy as np
 
-from raftchaos.analytics.series import Floats, Mask
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask
 
 SUSTAINED_READINGS: Final = 4
 _THRESHOLD: Final = 6.0  # in robust standard deviations; far enough to spare the tail of skewed noise
-_LONGEST_OUTAGE_SHARE: Final = 1 / 6  # of the readings; anything longer is a pair of level shifts
-_WINDOW_RATIO: Final = 3  # between the widths of consecutive running medians
+_LONGEST_OUTAGE_SHARE: Final = 1 / 4  # of the readings; anything longer is a pair of level shifts
+_WINDOW_RATIO: Final = 2  # between the widths of consecutive running medians
 _SCALE_QUANTILE: Final = 0.75  # above the median, because many residuals of a running median are exactly 0
 _MIN_CHANGING_SHARE: Final = 0.05  # a series that changes at fewer of its steps has no noise
+_RECENT_READINGS: Final = 20  # enough for a rough estimate of the present noise
 _ROUNDING_ERROR: Final = 1e-9  # relative to the largest reading
 
 
@@ -31,6 +32,27 @@ def find_outliers(values: Floats) -> Mask:
     A running median follows level shifts and ramps, but not an excursion that fills less than half of its window. Wide
     windows therefore find outages, and narrow ones find spikes in a series whose level varies.
     """
+    outliers = _far_from_median(values)
+    remaining = np.where(outliers, np.nan, values)
+    if np.nanmin(remaining) == 0 < np.nanmedian(remaining):
+        # A metric cannot fall below 0, so a complete outage of a noisy one stands out only on a log scale.
+        logarithms = np.log(remaining + remaining[remaining > 0].min())
+        outliers |= _far_from_median(logarithms) & (remaining == 0)
+    return outliers & ~_gradual_end(values, outliers)
+
+
+def _gradual_end(values: Floats, outliers: Mask) -> Mask:
+    """Return a mask of the final outliers that the series reached without a jump. They begin a rise or a fall."""
+    trusted = np.flatnonzero(np.isfinite(values) & ~outliers)
+    positions = trusted[-1] + np.flatnonzero(np.isfinite(values[trusted[-1] :]))
+    typical_change = max(_typical_change(values[trusted]), _typical_change(values[trusted[-_RECENT_READINGS:]]))
+    is_gradual = np.abs(np.diff(values[positions])) <= _THRESHOLD * typical_change * np.sqrt(np.diff(positions))
+    mask = np.zeros_like(outliers)
+    mask[positions[1:]] = np.logical_and.accumulate(is_gradual)
+    return mask
+
+
+def _far_from_median(values: Floats) -> Mask:
     is_usable = np.isfinite(values)
     radius = int(_LONGEST_OUTAGE_SHARE * is_usable.sum())
     radii = []
@@ -66,20 +88,25 @@ def level_shifts(values: Floats) -> Floats:
 
 def _running_level(readings: Floats, radius: int) -> Floats:
     """Return the running median of the readings, which are continued at the level of each end."""
-
-    def end_level(inward: Floats) -> float:
-        # The sustained level counts, unless the outermost reading is back at the long-term level.
-        return float(np.median([inward[0], _sustained_level(inward), np.median(inward[: 2 * radius + 1])]))
-
     # Only the latest readings need the benefit of the doubt. A brief departure at the start is known to be over.
     first_level = float(np.median(readings[: 2 * radius + 1]))
-    return _running_median(readings, radius, first_level, end_level(readings[::-1]))
+    last_level = float(np.median(readings[-2 * radius - 1 :])) + _sustained_departure(readings, radius)
+    return _running_median(readings, radius, first_level, last_level)
+
+
+def _sustained_departure(readings: Floats, radius: int) -> float:
+    """Return how far all of the last `SUSTAINED_READINGS` readings are above or below the median of the last window."""
+    departures = readings[-SUSTAINED_READINGS:] - np.median(readings[-2 * radius - 1 :])
+    return float(np.clip(0, departures.min(), departures.max()))
 
 
 def _local_noise(readings: Floats, radius: int) -> Floats:
     """Return the noise around each reading. It is higher than usual where the series is steep or restless."""
     changes = np.abs(np.diff(readings, prepend=readings[1]))
-    local_change = _running_median(changes, radius, _sustained_level(changes), _sustained_level(changes[::-1]))
+    # A sustained departure may bring more noise with it, up to its own size.
+    departure = abs(_sustained_departure(readings, max(radius, 2 * SUSTAINED_READINGS)))
+    last_change = min(float(np.mean(changes[-SUSTAINED_READINGS:])), departure)
+    local_change = _running_median(changes, radius, 0.0, last_change)
     # The difference of two independent readings has twice their variance.
     return np.asarray(np.maximum(local_change, _typical_change(readings) / np.sqrt(2)))
 
@@ -91,6 +118,7 @@ def _typical_change(readings: Floats) -> float:
     """
     rounding_error = _ROUNDING_ERROR * float(np.abs(readings).max())
     changes = np.abs(np.diff(readings))
+    changes[changes <= rounding_error] = 0
     deviation = _robust_deviation(changes)
     if deviation > rounding_error:
         return deviation
@@ -101,11 +129,11 @@ def _typical_change(readings: Floats) -> float:
 
 
 def _robust_deviation(distances: Floats) -> float:
+    """Estimate a standard deviation from absolute distances, of which many may be 0 and up to half may be outliers."""
+    nonzero = distances[distances > 0]
+    if len(nonzero):
+        distances = distances[distances <= _THRESHOLD * MAD_TO_SIGMA * np.median(nonzero)]
     return float(np.quantile(distances, _SCALE_QUANTILE)) / NormalDist().inv_cdf((1 + _SCALE_QUANTILE) / 2)
-
-
-def _sustained_level(inward: Floats) -> float:
-    return float(np.median(inward[: 2 * SUSTAINED_READINGS - 1]))
 
 
 def _running_median(values: Floats, radius: int, before: float, after: float) -> Floats:

@@ -16,7 +16,13 @@ from typing import Final
 import numpy as np
 
 from raftchaos.analytics.forecasts.outliers import find_outliers, level_shifts
-from raftchaos.analytics.forecasts.seasonality import by_cycle, classical_decomposition, find_periods, seasonal_means
+from raftchaos.analytics.forecasts.seasonality import (
+    MAX_BINS,
+    by_cycle,
+    classical_decomposition,
+    find_periods,
+    seasonal_means,
+)
 from raftchaos.analytics.forecasts.wording import reading_count
 from raftchaos.analytics.series import MAX_MAGNITUDE, Floats, Mask, Series
 from raftchaos.errors import UsageError
@@ -25,6 +31,7 @@ MIN_READINGS: Final = 10  # fewer cannot separate a trend from noise
 _MAX_MISSING_SHARE: Final = 2 / 3  # beyond this, STL would mostly describe the values that fill the gaps
 _MIN_RECURRENCES: Final = 3  # an event that occurs this often may belong to a season
 _NEAREST_CYCLES: Final = 2 * _MIN_RECURRENCES - 1  # their median follows a change that has lasted three cycles
+_RECURRENCE_ALPHA: Final = 0.02
 _HARMONICS: Final = 3  # the number of Fourier terms that approximate the shape of a season
 _AGREEING_SHARE: Final = 0.7  # the Fourier terms are fitted to this fraction of the readings
 _PASSES: Final = 2  # the second estimate of the season is free of the outliers that the first one revealed
@@ -106,11 +113,20 @@ def _has_few_jumps(shifts: Floats) -> bool:
 
 def _recurring(series: Series, outliers: Mask) -> Mask:
     """Return a mask of the phases at which most cycles have an outlier."""
-    if np.count_nonzero(outliers & ~np.roll(outliers, 1)) >= _MIN_RECURRENCES:
-        indicator = np.where(np.isfinite(series.values), outliers, np.nan)
-        if periods := find_periods(Series(series.times, indicator, series.step)):
-            return seasonal_means(indicator, max(periods)) > 1 / 2
-    return np.zeros_like(outliers)
+    from scipy.special import bdtrc
+
+    event_count = np.count_nonzero(outliers & ~np.roll(outliers, 1))
+    indicator = np.where(np.isfinite(series.values), outliers, np.nan)
+    periods = find_periods(Series(series.times, indicator, series.step)) if event_count >= _MIN_RECURRENCES else ()
+    if not periods:
+        return np.zeros_like(outliers)
+    is_recurring = seasonal_means(indicator, periods[-1]) > 1 / 2
+    # Any two events define a period. The others must be unlikely to match it by chance. For a long period,
+    # `find_periods` has already tested that.
+    matching = outliers & is_recurring
+    match_count = min(event_count, np.count_nonzero(matching & ~np.roll(matching, 1)))
+    p_value = bdtrc(match_count - _MIN_RECURRENCES, event_count - 2, is_recurring.mean())
+    return np.asarray(is_recurring & (p_value < _RECURRENCE_ALPHA or periods[-1] > MAX_BINS))
 
 
 def _periods_despite_shifts(series: Series, values: Floats) -> tuple[int, ...]:

@@ -6,9 +6,11 @@ predicts that the rise stops. A *regime* is a stretch of the series without such
 
 from __future__ import annotations
 
+import itertools
 from typing import Final
 
 import numpy as np
+import numpy.typing as npt
 
 from raftchaos.analytics.forecasts.outliers import SUSTAINED_READINGS, level_shifts
 from raftchaos.analytics.forecasts.seasonality import detrended
@@ -18,8 +20,11 @@ from raftchaos.analytics.trends.changepoints import best_split
 
 MAX_READINGS: Final = 1_000
 """A regime has at most this many readings. More would slow down a fit without improving the estimates."""
-_BREAK_PENALTY: Final = 4.0  # in units of log n: a level, a slope, and a position that counts twice
+_MIN_DEVIANCE: Final = 20.0  # the likelihood ratio statistic of a break; high, because its position is chosen to fit
+_MIN_DEPARTURE: Final = 4.0  # in standard deviations; ARIMA follows a smaller change well enough
+_LINE_PARAMETERS: Final = 5  # two levels, two slopes and the position of the break
 _MAX_RHO: Final = 0.6  # a series that wanders more than this around its lines has apparent breaks everywhere
+_SHIFT_DEVIATIONS: Final = 8.0  # a series could also have wandered as far as a smaller jump takes it
 _MAX_SHIFTS: Final = 3  # more jumps are normal for the series, and its intervals should allow for the next one
 _MIN_REMAINING_READINGS: Final = 40  # the search ends here, since two lines fit a short part of any smooth curve
 _ROUNDING_ERROR: Final = 1e-9  # relative to the largest reading
@@ -29,32 +34,46 @@ def regime_start(values: Floats) -> int:
     """Return the index at which the latest regime begins, found by binary segmentation (Scott & Knott 1974).
 
     `values` has the shape (n,), no seasons, and NaN for gaps and outliers. A break is a rare level shift, or
-    improves the Bayesian information criterion of a line with AR(1) errors. At least `SUSTAINED_READINGS` readings
-    follow it.
+    a significant change of a line with AR(1) errors. At least `SUSTAINED_READINGS` readings follow it.
     """
     positions = np.flatnonzero(np.isfinite(values))[-MAX_READINGS:]
-    jumps = np.flatnonzero(np.diff(level_shifts(values)[positions[: 1 - SUSTAINED_READINGS]])) + 1
-    if 0 < len(jumps) <= _MAX_SHIFTS:
-        positions = positions[jumps[-1] :]
-    penalty = _BREAK_PENALTY * np.log(len(positions))
-    noise_floor = max((_ROUNDING_ERROR * np.nanmax(np.abs(values))) ** 2, np.finfo(float).tiny)
+    positions = positions[_last_shift(values, positions) :]
     start = int(positions[0])
     min_length = np.clip(len(positions), 3 * SUSTAINED_READINGS, _MIN_REMAINING_READINGS)
     while len(positions) >= min_length:
         index = best_split(positions.astype(np.float64), values[positions], SUSTAINED_READINGS)
-        whole = values[positions[0] :]
-        parts = np.split(whole, [positions[index] - positions[0]])
-        residuals = np.concatenate([detrended(part) for part in parts])
-        variance_ratio = (_innovation_variance(detrended(whole)) + noise_floor) / (
-            _innovation_variance(residuals) + noise_floor
-        )
-        is_significant = len(positions) * np.log(variance_ratio) > penalty
-        is_exact = np.nanvar(residuals) <= noise_floor
-        if is_significant and (is_exact or estimate_autocorrelation(residuals).rho < _MAX_RHO):
+        if _is_break(values[positions[0] : positions[-1] + 1], positions[index] - positions[0]):
             start = int(positions[index])
         # The search goes on in any case, because several breaks can mask each other.
         positions = positions[index:]
     return start
+
+
+def _is_break(values: Floats, index: int) -> bool:
+    """Test whether the values from `index` on follow another line, which ends far from the earlier one."""
+    noise_floor = max((_ROUNDING_ERROR * np.nanmax(np.abs(values))) ** 2, np.finfo(float).tiny)
+    residuals = np.concatenate([detrended(part) for part in np.split(values, [index])])
+    earlier = np.flatnonzero(np.isfinite(values[:index]))
+    departure = values[-1] - residuals[-1] - np.polyval(np.polyfit(earlier, values[earlier], 1), len(values) - 1)
+    variance = np.nanvar(residuals)
+    if departure**2 < _MIN_DEPARTURE**2 * (variance + noise_floor):
+        return False
+    if variance <= noise_floor:
+        return True
+    variance_ratio = _innovation_variance(detrended(values)) / _innovation_variance(residuals)
+    deviance = (np.isfinite(values).sum() - _LINE_PARAMETERS) * np.log(variance_ratio)
+    return bool(deviance > _MIN_DEVIANCE and estimate_autocorrelation(residuals).rho < _MAX_RHO)
+
+
+def _last_shift(values: Floats, positions: npt.NDArray[np.int_]) -> int:
+    """Return the index into `positions` of the last sustained jump that dwarfs the earlier variation, or else 0."""
+    jumps = np.diff(level_shifts(values)[positions[: 1 - SUSTAINED_READINGS]])
+    bounds = [0, *(np.flatnonzero(jumps) + 1).tolist()]
+    if len(bounds) - 1 <= _MAX_SHIFTS:
+        for previous, index in reversed(list(itertools.pairwise(bounds))):
+            if abs(jumps[index - 1]) > _SHIFT_DEVIATIONS * np.std(detrended(values[positions[previous:index]])):
+                return index
+    return 0
 
 
 def _innovation_variance(residuals: Floats) -> float:

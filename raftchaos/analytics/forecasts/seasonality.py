@@ -36,7 +36,7 @@ _EQUIVALENT_DEVIANCE: Final = 9.0  # periods within three standard errors of the
 _MIN_CALENDAR_CYCLES: Final = 2
 _MIN_OTHER_CYCLES: Final = 3  # a period outside the calendar needs more evidence
 _MIN_READINGS: Final = 12  # with fewer readings, the tests have no statistical power
-_MAX_ROUNDS: Final = 4  # each finds one season, or one more harmonic of a season
+_MAX_ROUNDS: Final = 6  # each finds one season, or one more harmonic of a season
 _MAX_PEAKS: Final = 3  # the number of the periodogram's peaks that are tested
 _OVERSAMPLING: Final = 4  # of the periodogram, so that a peak keeps its height if the last cycle is incomplete
 _MAX_HARMONIC: Final = 6
@@ -95,11 +95,11 @@ def find_periods(series: Series) -> tuple[int, ...]:
         ]
         if not seasons:
             break
-        chosen = _fundamental_season(seasons, calendar)
+        chosen = _fundamental_season(residuals, seasons, calendar)
         periods.append(chosen.period)
         residuals = residuals - chosen.component
         min_variance = max(min_variance, _NEGLIGIBLE_SHARE * chosen.variance)
-    return tuple(period for period in sorted(periods) if not any(_is_harmonic(period, other) for other in periods))
+    return tuple(period for period in sorted(set(periods)) if not any(_is_harmonic(period, other) for other in periods))
 
 
 def classical_decomposition(values: Floats, period: int) -> ClassicalDecomposition:
@@ -207,17 +207,21 @@ def _is_distinct(period: int, known_periods: list[int]) -> bool:
     return all(round(max(period / known, known / period)) > 1 for known in known_periods)
 
 
-def _fundamental_season(seasons: list[_Season], calendar: list[int]) -> _Season:
+def _fundamental_season(values: Floats, seasons: list[_Season], calendar: list[int]) -> _Season:
     """Return the shortest season that explains about as much as the best one, or is nested in it as a day in a week."""
     best = max(seasons, key=lambda season: season.variance)
 
     def is_eligible(season: _Season) -> bool:
-        is_nested = best.period % season.period == 0 and not _is_harmonic(season.period, best.period)
-        if is_nested and (season.period in calendar or season.strength >= _MIN_EXTRA_STRENGTH):
+        is_season_itself = season.period in calendar or season.strength >= _MIN_EXTRA_STRENGTH
+        if is_season_itself and best.period % season.period == 0:
             return True
         return season.variance >= _EQUIVALENT_SHARE * best.variance and _is_distinct(season.period, [best.period])
 
-    return min([best, *filter(is_eligible, seasons)], key=lambda season: season.period)
+    # A fraction of the best period may have just missed significance.
+    factors = [factor for factor in range(2, min(best.period, _MAX_HARMONIC + 1)) if best.period % factor == 0]
+    fractions = [_fit_season(values, best.period // factor) for factor in factors]
+    equivalents = [season for season in fractions if season.variance >= _EQUIVALENT_SHARE * best.variance]
+    return min([best, *equivalents, *filter(is_eligible, seasons)], key=lambda season: season.period)
 
 
 def _significant_seasons(values: Floats, step: float, multiples: set[int], known_periods: list[int]) -> list[_Season]:

@@ -57,7 +57,8 @@ def estimate_autocorrelation(residuals: Floats) -> Autocorrelation:
     has_pair = has_reading[1:] & has_reading[:-1]
     if count <= 4 or mean_square <= 0 or not has_pair.any():
         return Autocorrelation(0.0, count)
-    sample_rho = float(np.mean(residuals[1:][has_pair] * residuals[:-1][has_pair])) / mean_square
+    # Unlike the mean product of neighbors, their mean squared difference hardly depends on where the gaps are.
+    sample_rho = 1 - float(np.mean(np.diff(residuals)[has_pair] ** 2)) / (2 * mean_square)
     return Autocorrelation(float(np.clip((count * sample_rho + 2) / (count - 4), MIN_RHO, MAX_RHO)), count)
 
 
