@@ -73,8 +73,12 @@ def find_periods(series: Series) -> tuple[int, ...]:
     The season that explains the most is subtracted, and the search is repeated on the rest. The series may have gaps,
     but its outliers must have been removed; see `prepare`.
     """
-    if np.isfinite(series.values).sum() < _MIN_READINGS:
+    positions = np.flatnonzero(np.isfinite(series.values))
+    if len(positions) < _MIN_READINGS:
         return ()
+    if (spacing := int(np.gcd.reduce(np.diff(positions)))) > 1:  # on the finer grid, each period has shorter aliases
+        coarse = Series.regular(0.0, spacing * series.step, series.values[positions[0] :: spacing])
+        return tuple(spacing * period for period in find_periods(coarse))
     residuals = detrended(series.values)
     if np.nanstd(residuals) <= _ROUNDING_ERROR * np.nanmax(np.abs(series.values)):
         return ()
