@@ -46,9 +46,12 @@ def _gradual_end(values: Floats, outliers: Mask) -> Mask:
     trusted = np.flatnonzero(np.isfinite(values) & ~outliers)
     positions = trusted[-1] + np.flatnonzero(np.isfinite(values[trusted[-1] :]))
     typical_change = max(_typical_change(values[trusted]), _typical_change(values[trusted[-_RECENT_READINGS:]]))
-    is_gradual = np.abs(np.diff(values[positions])) <= _THRESHOLD * typical_change * np.sqrt(np.diff(positions))
     mask = np.zeros_like(outliers)
-    mask[positions[1:]] = np.logical_and.accumulate(is_gradual)
+    previous = positions[0]
+    for position in positions[1:]:
+        if abs(values[position] - values[previous]) <= _THRESHOLD * typical_change * np.sqrt(position - previous):
+            mask[position] = True
+            previous = position
     return mask
 
 

@@ -125,6 +125,8 @@ def _recurring(series: Series, outliers: Mask) -> Mask:
     # `find_periods` has already tested that.
     matching = outliers & is_recurring
     match_count = min(event_count, np.count_nonzero(matching & ~np.roll(matching, 1)))
+    if match_count < _MIN_RECURRENCES:
+        return np.zeros_like(outliers)
     p_value = bdtrc(match_count - _MIN_RECURRENCES, event_count - 2, is_recurring.mean())
     return np.asarray(is_recurring & (p_value < _RECURRENCE_ALPHA or periods[-1] > MAX_BINS))
 

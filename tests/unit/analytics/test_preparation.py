@@ -76,6 +76,19 @@ def test_a_recurring_peak_is_no_outlier(period: int) -> None:
     assert np.flatnonzero(prepared.outliers).tolist() == [2 * period]
 
 
+def test_two_outages_define_no_period() -> None:
+    values = 100 + 5 * wave(540, 52) + 0.3 * ar1(540, 0.0, 1)
+    values[np.r_[40:42, 280:285, 425:430]] = 0
+    values[133:142] = np.nan
+    assert prepare(series(values, 7)).periods == (52,)
+
+
+def test_the_readings_between_late_outages_of_a_rising_series_are_kept() -> None:
+    values = 30 + np.arange(101.0) ** 3 / 14_000
+    values[[93, 94, 97, 98]] = [490, 490, 0, 0]
+    assert np.flatnonzero(prepare(series(values)).outliers).tolist() == [93, 94, 97, 98]
+
+
 # ---- gaps
 
 
