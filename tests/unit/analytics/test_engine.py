@@ -221,7 +221,7 @@ def test_data_older_than_an_hour_is_analyzed_in_minutes() -> None:
     assert effect.effect.low is not None
     assert effect.effect.low > 0.8
     trend = engine.analyze_trend("latency_p50", START, START + 1800)
-    assert (trend.readings, trend.direction) == (29, "stable")
+    assert (trend.readings, trend.direction) == (29, "unknown")  # the interval reaches 17 % an hour
 
 
 def test_a_range_that_begins_long_before_the_recording_keeps_a_fine_resolution() -> None:
