@@ -1,4 +1,4 @@
-"""Forecasts: agreement with statsmodels, model selection, intervals, insights, and the reuse of a model."""
+"""Forecasts: agreement with statsmodels, model selection, intervals and limits."""
 
 from __future__ import annotations
 
@@ -6,19 +6,16 @@ import subprocess
 import sys
 from pathlib import Path
 
-import msgspec
 import numpy as np
 import pytest
 
 from raftchaos.analytics.forecasts.arima import Order, differences_needed, fit_arima, select_arima
 from raftchaos.analytics.forecasts.backtest import interval_multiplier
 from raftchaos.analytics.forecasts.model import MAX_HISTORY, ForecastModel, Prediction, fit_model
-from raftchaos.analytics.forecasts.results import to_forecast, to_insight, with_outcome
-from raftchaos.analytics.forecasts.wording import model_name, recommendation
-from raftchaos.analytics.recording.metrics import value_bounds
+from raftchaos.analytics.forecasts.results import to_forecast
+from raftchaos.analytics.forecasts.wording import model_name
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.errors import UsageError
-from raftchaos.model.api.analytics import Insight
 from tests.support.analytics.autoregressive_series import ar1
 from tests.support.analytics.seasonal_series import HOUR, START, daily, hourly, wave
 
@@ -160,7 +157,6 @@ def test_a_series_without_noise_is_continued_exactly(slope: float) -> None:
     for bound in prediction.interval(0.95):
         assert bound == pytest.approx(values[20:])
     assert prediction.crossing(100.0) == (0.0, None)
-    assert with_outcome(to_insight("disk_percent", prediction), values[-1] + 1e-14).error_ratio == 0
 
 
 def test_noise_too_small_to_square_counts_as_none() -> None:
@@ -186,60 +182,29 @@ def test_the_first_fit_of_a_process_writes_no_warnings() -> None:
     assert not done.stderr
 
 
-# ---- insights
+# ---- limits and bounds
 
 
 def test_a_limit_is_crossed_when_the_line_reaches_it(rising: Prediction) -> None:
-    insight = to_insight("disk_percent", rising, limit=69.5)
-    assert insight.crossing_probability == pytest.approx(1.0, abs=0.01)
-    assert insight.crossing_at == pytest.approx(START + 70 * HOUR, abs=2 * HOUR)
-    assert insight.horizon_seconds == 20 * HOUR
+    crossing = rising.crossing(69.5)
+    assert crossing.probability == pytest.approx(1.0, abs=0.01)
+    assert crossing.at == pytest.approx(START + 70 * HOUR, abs=2 * HOUR)
     assert rising.crossing(1_000.0) == (0.0, None)
     assert rising.crossing(10.0) == (1.0, rising.times[0])
-
-
-def test_the_error_ratio_is_one_at_the_end_of_the_interval(rising: Prediction) -> None:
-    insight = to_insight("disk_percent", rising)
-    assert with_outcome(insight, insight.predicted).error_ratio == 0
-    assert with_outcome(insight, insight.high).error_ratio == pytest.approx(1.0)
 
 
 def test_impossible_values_are_not_predicted() -> None:
     model = fit_model(hourly(np.random.default_rng(13).poisson(1.0, 60).astype(np.float64)), 20)
     prediction = model.predict(20)
     assert prediction.interval(0.95)[0].min() < 0
-    insight = to_insight("total_events", prediction, bounds=value_bounds("total_events"))
-    assert insight.low == 0.0 <= insight.predicted < insight.high
-    assert with_outcome(insight, 0.0).error_ratio == pytest.approx(1.0)
-    result = to_forecast("total_events", model, prediction, value_bounds("total_events"))
+    result = to_forecast("total_events", model, prediction, (0.0, np.inf))
     assert min(step.low95 for step in result.expected) == 0.0
-    assert value_bounds('error_ratio{endpoint="/x"}') == (0.0, 1.0)
-    assert value_bounds("disk_percent") == (0.0, 100.0)
 
 
 def test_a_single_past_outage_does_not_make_another_likely() -> None:
     errors = np.zeros(300)
     errors[200:215] = 0.5
     assert forecast(errors, 30).crossing(0.1).probability < 0.2
-
-
-@pytest.mark.parametrize(
-    ("fields", "sentence"),
-    [
-        ({"crossing_probability": 1.0, "crossing_at": 600.0}, "Act now: disk will exceed 90 in about 10 min ("),
-        ({"crossing_probability": 1.0, "crossing_at": 0.0}, "Act now: disk is already above 90 ("),
-        ({"crossing_probability": 0.6, "crossing_at": 600.0}, "Plan ahead: disk is likely to exceed 90 in about"),
-        ({"crossing_probability": 0.2, "crossing_at": 600.0}, "Watch disk: it may exceed 90 in about 10 min ("),
-        ({"crossing_probability": 0.0}, "No action needed: disk should stay below 90 (probability above 99 %)."),
-        ({}, "No action needed: disk should be about 50 in 30 min. If it turns out below 40 or above 60, check"),
-        ({"low": 0.0}, "If it turns out above 60, check"),
-        ({"low": 50.0, "high": 50.0}, "If it turns out different, check"),
-        ({"low": 0.0, "high": 100.0}, "disk varies too much to be predicted 30 min ahead."),
-    ],
-)
-def test_the_wording_of_recommendations(fields: dict[str, float], sentence: str) -> None:
-    insight = Insight("disk", 0.0, 1740.0, 1800.0, predicted=50.0, low=40.0, high=60.0, recommendation="", limit=90.0)
-    assert sentence in recommendation(msgspec.structs.replace(insight, **fields), (0.0, 100.0))
 
 
 def test_the_names_of_models() -> None:
