@@ -387,6 +387,8 @@ VALIDATION_TIMEOUT: Final = 30.0
 """The wall-clock time for validating one document on a busy machine."""
 VALIDATION_MEMORY_BYTES: Final = 512 * 1024 * 1024
 """The memory limit of a process that validates documents."""
+VALIDATION_IDLE_TIMEOUT: Final = 60.0
+"""The processes that validate documents exit after this time without a document."""
 VALIDATION_QUEUE_TIMEOUT: Final = 5.0
 """A document waits at most this long for the same caller's earlier documents to be validated."""
 HTTP_BODY_TIMEOUT: Final = 20.0

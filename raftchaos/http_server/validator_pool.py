@@ -2,8 +2,8 @@
 
 A *caller* is an authenticated API client. Validating a caller's document can be expensive, so doing it in the main
 process could stall that process. The workers are forked by a *fork server* that has all modules loaded. The fork server
-is started by `prepare`, or else when the first document arrives. The main process exchanges only length-prefixed JSON
-with the workers.
+is started by `prepare`, or else when a document arrives, and exits with its workers when they are idle. The main
+process exchanges only length-prefixed JSON with the workers.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ _TEXT_SOURCE_NAME: Final = "text"
 _RECEIVE_BYTES: Final = 65_536
 LENGTH_PREFIX_BYTES: Final = 4
 _MAX_IDLE_WORKERS: Final = 2
+_EXIT_SECONDS: Final = 1.0  # The time that an idle process is given to exit after its socket is closed.
 # The first byte of a response says whether it holds a result, a validation error, or the report of a bug.
 STATUS_OK = b"+"
 STATUS_INVALID = b"-"
@@ -113,6 +114,7 @@ class ValidatorPool:
             ) from None
         finally:
             caller_lock.release()
+            _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
         if not response:
             raise TooLarge(
                 f"the document is too complex: it takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "
@@ -132,6 +134,7 @@ _fork_server: tuple[spawn.Process, socket.socket] | None = None
 """The fork server and the socket to it, which all pools in this process share."""
 _idle_workers: Final[list[socket.socket]] = []
 """The connections to workers that are ready for another document."""
+_idle_timer: asyncio.TimerHandle | None = None
 
 
 def prepare() -> None:
@@ -139,11 +142,13 @@ def prepare() -> None:
     # If this fails, the first validation tries again and reports the error.
     with contextlib.suppress(OSError):
         _idle_workers.append(_spawn_worker())
+    _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
 
 
 async def _call_worker(request: bytes) -> bytes:
     """Send a request to a worker and return its response, which is empty if the worker died."""
     loop = asyncio.get_running_loop()
+    _cancel_idle_timer()
     connection = None
     while connection is None:
         connection = _idle_workers.pop() if _idle_workers else _spawn_worker()
@@ -203,6 +208,40 @@ def _spawn_worker() -> socket.socket:
         _fork_server = process, control_socket
         socket.send_fds(control_socket, [STATUS_OK], [worker_end.fileno()])
     return connection
+
+
+def _set_idle_timer(seconds: float, callback: Callable[[], None]) -> None:
+    """Call `callback` after `seconds`, unless a document arrives first."""
+    global _idle_timer
+    _cancel_idle_timer()
+    _idle_timer = asyncio.get_running_loop().call_later(seconds, callback)
+
+
+def _cancel_idle_timer() -> None:
+    if _idle_timer is not None:
+        _idle_timer.cancel()
+
+
+def _stop_idle_workers() -> None:
+    """Stop the workers before the fork server, so that they do not become orphans."""
+    while _idle_workers:
+        _idle_workers.pop().close()
+    _set_idle_timer(_EXIT_SECONDS, _stop_fork_server)
+
+
+def _stop_fork_server() -> None:
+    global _fork_server
+    if _fork_server is not None:
+        process, control_socket = _fork_server
+        _fork_server = None
+        control_socket.close()
+        _reap(process)
+
+
+def _reap(process: spawn.Process) -> None:
+    """Collect the exit status of a process without blocking the event loop."""
+    if process.poll() is None:
+        asyncio.get_running_loop().call_later(_EXIT_SECONDS, _reap, process)
 
 
 # ---- code that runs in a worker

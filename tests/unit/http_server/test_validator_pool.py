@@ -138,3 +138,14 @@ async def test_a_process_that_was_killed_is_replaced() -> None:
             with contextlib.suppress(psutil.NoSuchProcess):
                 process.kill()
         await until(lambda processes=processes: all(has_exited(process.pid) for process in processes))
+
+
+async def test_idle_processes_exit_and_the_next_document_starts_new_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "VALIDATION_IDLE_TIMEOUT", 0.01)
+    for _ in range(2):
+        await ValidatorPool().validate_submission("bob", "request", ORDINARY)
+        assert validator_pool._fork_server is not None
+        fork_server = psutil.Process(validator_pool._fork_server[0].pid)
+        processes = [fork_server, *fork_server.children()]
+        # A zombie counts as running.
+        await until(lambda processes=processes: not any(process.is_running() for process in processes))
