@@ -30,7 +30,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.option("--wait", is_flag=True, help="Wait until the peer has started and caught up; fail after a minute.")
 @client_options
 def command(strong: bool, wait: bool, peers: str, output: str) -> None:
-    """Show the leader, the quorum, the nodes and halts, as the first reachable peer sees them.
+    """Show the leader, the quorum, the nodes, halts and warnings, as the first reachable peer sees them.
 
     \b
     Examples:
@@ -95,7 +95,7 @@ def status_parts(status: ClusterStatus) -> list[Any]:
 
 
 def status_notes(status: ClusterStatus) -> list[Any]:
-    """Return a line for each halt, each problem, and each fault that is active at this peer."""
+    """Return a line for each halt, each problem, each warning, and each fault that is active at this peer."""
     parts: list[Any] = []
     parts += [
         f"[red]halt[/] {escape(halt.id)} by {escape(halt.origin)}: {escape(halt.reason)}" for halt in status.halts
@@ -104,6 +104,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
         parts.append("`raftchaos resume` lifts the halt")
     # `reasons` explains why the peer is not ready or not healthy.
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
+    parts += [f"[yellow]warning[/] {escape(warning.recommendation)}" for warning in status.warnings]
     parts += [
         f"active here: {escape(fault.fault)} on {escape(fault.target)} (run {escape(fault.run)})"
         + (f", [red]could not be reverted yet[/]: {escape(fault.problem)}" if fault.problem else "")

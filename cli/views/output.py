@@ -64,6 +64,8 @@ _CONTROL_ESCAPES = {
     for code_point in range(first, last + 1)
 }
 """Escape sequences for terminal control characters and for Unicode's bidirectional formatting characters."""
+_COLUMN_GAP = "   "
+_TABLE_MARGIN = " "
 UNLIMITED_WIDTH = 1_000_000
 """The width assumed for output to a pipe or file. It is so large that nothing is wrapped or truncated."""
 PEERS_META_KEY = "raftchaos.asked"
@@ -83,8 +85,8 @@ class OutputFailedError(RaftchaosError):
 class TableContent:
     """The headers and cells of a table, as markup.
 
-    Commands build this instead of a table of the `rich` library, so that `rich` is imported only when a table is
-    actually printed. No table is printed for `-o json` or for an empty list.
+    Importing the `rich` library would be a large part of the run time of a command such as `raftchaos status`, so it
+    draws only the tables whose cells need more than padding.
     """
 
     def __init__(self, columns: Sequence[str], right: Sequence[str], no_wrap: Sequence[str]) -> None:
@@ -103,6 +105,30 @@ class TableContent:
     def add_row(self, *cells: str) -> None:
         """Append a row with one cell for each column."""
         self._rows.append(cells)
+
+    def padded(self, max_width: int, *, color: bool) -> str | None:
+        """Return the table as text, or None if it has a title, is too wide, or has more than printable ASCII."""
+        header = [tuple(f"[bold]{name}[/]" for name in self.columns)] if self.show_header else []
+        columns = []
+        table_width = len(_COLUMN_GAP) * (len(self.columns) - 1)
+        for name, *cells in itertools.zip_longest(self.columns, *header, *self._rows, fillvalue=""):
+            texts = [render_markup(cell, color=False) for cell in cells]
+            if not all(text.isascii() and text.isprintable() for text in texts):
+                return None
+            width = max(map(len, texts))
+            table_width += width
+            column = []
+            for cell, text in zip(cells, texts, strict=True):
+                padding = " " * (width - len(text))
+                styled = render_markup(cell, color=color)
+                column.append(padding + styled if name in self.right else styled + padding)
+            columns.append(column)
+        if self.title or table_width + 2 * len(_TABLE_MARGIN) > max_width:
+            return None
+        lines = [_COLUMN_GAP.join(row) for row in zip(*columns, strict=True)]
+        if header:
+            lines.insert(1, "─" * table_width)
+        return "\n".join(_TABLE_MARGIN + line for line in ("", *lines, ""))
 
     def __rich__(self) -> rich.table.Table:
         from rich import box
@@ -311,15 +337,27 @@ def render(*parts: RenderableType) -> None:
     """Print tables and lines: in color on a terminal, and otherwise as plain text that is neither wrapped nor cut."""
     parts = tuple("none" if isinstance(part, TableContent) and not part.row_count else part for part in parts)
     parts = tuple(add_peer_option(part, escape) if isinstance(part, str) else part for part in parts)
-    if all(isinstance(part, str) for part in parts):
-        color = can_redraw(sys.stdout) and "NO_COLOR" not in os.environ
-        text = "\n".join(render_markup(sanitize(str(part)), color=color) for part in parts)
-    else:
+    text = _render_without_rich(parts)
+    if text is None:
         text = _render_with_rich(parts)
     lines = [line.rstrip() for line in text.strip("\n").splitlines()]
     # Every table has a blank line above and below it, so consecutive blank lines are collapsed into one.
     kept_lines = lines[:1] + [line for previous, line in itertools.pairwise(lines) if previous or line]
     emit("\n".join(kept_lines), styled=True)
+
+
+def _render_without_rich(parts: Sequence[RenderableType]) -> str | None:
+    """Return the text for stdout, or None if a part needs rich."""
+    color = can_redraw(sys.stdout) and "NO_COLOR" not in os.environ
+    texts = []
+    for part in parts:
+        if isinstance(part, str):
+            texts.append(render_markup(sanitize(part), color=color))
+        elif isinstance(part, TableContent) and (text := part.padded(output_width(), color=color)):
+            texts.append(text)
+        else:
+            return None
+    return "\n".join(texts)
 
 
 def _render_with_rich(parts: Sequence[RenderableType]) -> str:

@@ -19,7 +19,7 @@ from raftchaos.core.ports.api_backend import PeerServices, ProxyRecord, no_quoru
 from raftchaos.core.ports.components import ReplicaStatus
 from raftchaos.core.stats.health import MIN_HEALTHY_SCORE
 from raftchaos.model.api.analytics import HealthScore
-from raftchaos.model.api.cluster import ClusterStatus, HaltView, NodeCounts, NodeView, NoticeCounts
+from raftchaos.model.api.cluster import ClusterStatus, HaltView, InsightWarning, NodeCounts, NodeView, NoticeCounts
 from raftchaos.model.api.faults import FaultTypeView, ProxyView
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.schema.json_schema import schema_of
@@ -95,6 +95,11 @@ def status_view(services: PeerServices, envelope_fields: EnvelopeFields) -> Clus
         last_term=replica.last_term,
         last_index=replica.last_index,
         state_hash=services.state_hash(),
+        warnings=tuple(
+            InsightWarning(insight.metric, insight.status, insight.recommendation)
+            for insight in services.analyst.report.insights
+            if insight.status.is_warning
+        ),
         **envelope_fields,
     )
 

@@ -10,7 +10,7 @@ import asyncio
 import json
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raftchaos import limits
 from raftchaos.client.base import ClientBase, Json, path_segment, random_id
@@ -24,11 +24,13 @@ from raftchaos.client.transport import (
 )
 from raftchaos.errors import Busy, OutcomeUnknown, RaftchaosError, Unreachable
 from raftchaos.hints import InspectWith
-from raftchaos.model.api.report import TaskReport
 from raftchaos.model.api.tasks import CancelBody, PreviewAnswer, PreviewBody, RerunBody, TaskBody, Tasks, TaskView
 from raftchaos.model.sse import ServerSentEvent
 from raftchaos.model.state.impersonation import Impersonation
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES, TaskStatus
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.report import TaskReport
 
 FINAL_EVENTS_TIMEOUT_SECONDS = 1.0
 """The time to wait for the last events of a finished task."""
@@ -121,6 +123,9 @@ class TaskCalls(ClientBase):
             NotFound: The task does not exist.
             Refused: The task has not ended, and `so_far` is false.
         """
+        # Importing the types of a report would delay the start of every command.
+        from raftchaos.model.api.report import TaskReport
+
         attempt_timeout = limits.FANOUT_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
         query = {"soFar": "true"} if so_far else {}
         if not anomalies:

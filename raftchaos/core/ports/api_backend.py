@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.ports.components import DryRunDetails, ProposalResult, ReplicaStatus, needs_new_cluster
 from raftchaos.core.ports.scan import ScanServices
 from raftchaos.core.stats.traffic_totals import TrafficTotals
@@ -254,6 +255,9 @@ class TemporaryProxyServices(Protocol):
 
 class AnalystServices(Protocol):
     """The peer's analyst: the child process that records metrics and answers analytics queries."""
+
+    report: AnalystReport
+    """The latest report, which is empty while the analyst is not running. Reading it does not start the analyst."""
 
     async def query(self, what: str, **fields: Any) -> bytes:
         """Return the encoded response to a query.

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.api.analytics import InsightStatus
 from raftchaos.model.api.base import (
     END_OF_TEXT,
     Address,
@@ -72,6 +73,14 @@ class NoticeCounts(ApiObject, frozen=True):
     """The number of notifications that were discarded undelivered because the queue was full."""
 
 
+class InsightWarning(ApiObject, frozen=True):
+    """The summary of an insight on which someone should act."""
+
+    metric: str
+    status: InsightStatus
+    recommendation: str
+
+
 class ClusterStatus(ApiResponse, frozen=True):
     """A summary of the responding peer and its cluster."""
 
@@ -120,6 +129,8 @@ class ClusterStatus(ApiResponse, frozen=True):
     last_index: int
     state_hash: str
     """A hash of the replicated state. It is the same on all peers at the same `index`."""
+    warnings: tuple[InsightWarning, ...] = ()
+    """The warnings among this peer's latest insights, most urgent first; empty while its analyst is not running."""
 
 
 class NodeView(ApiResponse, frozen=True):

@@ -7,6 +7,7 @@ from typing import Any
 
 from raftchaos.analytics.analyst.protocol import Query, QueryFailure, QueryResult
 from raftchaos.analytics.analyst.service import AnalystService
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.errors import error_from_code
 from raftchaos.records.record import pack, unpack
 from raftchaos.system.clock import Clock
@@ -18,6 +19,7 @@ class FakeAnalyst:
     def __init__(self, folder: Path, node: str, clock: Clock) -> None:
         self.desk = AnalystService(folder, node, clock)
         self._clock = clock
+        self.report = AnalystReport()
 
     async def query(self, what: str, **fields: Any) -> bytes:
         return self.answer(what, **fields)

@@ -17,6 +17,7 @@ from raftchaos.core.fsm.commands import Command
 from raftchaos.core.fsm.machine import ReplicatedState
 from raftchaos.core.fsm.state import ClusterState, HaltRecord
 from raftchaos.core.fsm.task_history import TaskRecord
+from raftchaos.core.ports.analyst_report import AnalystReport
 from raftchaos.core.ports.api_backend import (
     AnalystServices,
     EventGap,
@@ -82,6 +83,8 @@ class SharedLog:
 
 class UnavailableAnalyst:
     """An analyst that is always unavailable."""
+
+    report = AnalystReport()
 
     async def query(self, what: str, **fields: Any) -> bytes:
         raise AnalystUnavailable("it is a fake")

@@ -122,7 +122,7 @@ def test_the_command_line_shows_what_a_peer_found(cluster: Cluster, shop: Shop) 
     for arguments, expected in (
         (("health",), "of 100"),
         (("anomalies",), "no anomalies"),
-        (("insights",), "no predictions yet"),
+        (("insights",), "needs about six minutes"),
     ):
         process = peer.cli("analytics", *arguments)
         assert process.returncode == 0, process.stderr
@@ -188,3 +188,30 @@ def test_a_recording_yields_trends_forecasts_and_decompositions(cluster: Cluster
     ):
         refused = peer.cli("analytics", *arguments)
         assert (refused.returncode, message in refused.stderr) == (code, True), (arguments, refused.stderr)
+
+
+def test_status_shows_warnings_after_each_start_but_does_not_start_the_analyst(cluster: Cluster) -> None:
+    cluster.config = {"objective": {"latency_p95": 50}}
+    peer = cluster.start(1)["node-1"]
+    peer.stop()
+    peer.wait_childless()
+    recording = ChaosAnalytics(SystemClock())
+    now = time.time()
+    for second in range(1200):
+        recording.record_event("request", at=now - 1200 + second, endpoint="GET /[red]", latency_ms=100.0 + second % 7)
+    storage.save(recording, peer.data)
+    for _ in range(2):
+        peer.start()
+        cluster.wait_ready()
+        assert "Act now" not in peer.cli("status").stdout
+        assert not analysts(peer)
+        wait_until(lambda: get_analytics(peer, "insights")["insights"], 120, "there are insights", 0.5)
+        warnings = wait_until(lambda: peer.status()["warnings"], 20, "the analyst has reported them")
+        statuses = {warning["metric"]: warning["status"] for warning in warnings}
+        assert statuses["latency_p95"] == "breached"
+        assert "error_ratio" not in statuses
+        assert re.search(r"^warning Act now: .*GET /\[red\].* objective of 50 ms", peer.cli("status").stdout, re.M)
+        assert metric_value(peer, 'raftchaos_insight{metric="latency_p95",statistic="limit"}') == 50
+        assert metric_value(peer, 'raftchaos_forecast_crossing_probability{metric="latency_p95"}') == 1
+        peer.stop()
+        peer.wait_childless()

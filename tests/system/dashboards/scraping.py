@@ -23,14 +23,14 @@ class QueryFailedError(LookupError):
 
 
 class Prometheus:
-    """A Prometheus server in its own folder, which scrapes each peer every second."""
+    """A Prometheus server in its own folder, which scrapes each peer every `interval` seconds."""
 
-    def __init__(self, folder: Path, cluster: Cluster) -> None:
+    def __init__(self, folder: Path, cluster: Cluster, interval: int = 1) -> None:
         self.folder = folder
         folder.mkdir()
         self.address = f"127.0.0.1:{free_port()}"
         self.log = folder / "log"
-        (folder / "prometheus.yml").write_text(yaml.safe_dump(self._settings(cluster)))
+        (folder / "prometheus.yml").write_text(yaml.safe_dump(self._settings(cluster, interval)))
         with self.log.open("wb") as log:
             self.process = subprocess.Popen(
                 [
@@ -44,10 +44,10 @@ class Prometheus:
             )
         wait_until(lambda: self.get("/-/ready"), 30, f"Prometheus is ready\n{self.log.read_text()}")
 
-    def _settings(self, cluster: Cluster) -> dict[str, Any]:
+    def _settings(self, cluster: Cluster, interval: int) -> dict[str, Any]:
         """Return the shipped configuration with the addresses and files of this test."""
         settings: dict[str, Any] = yaml.safe_load((SHIPPED / "raftchaos.yml").read_text())
-        settings["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
+        settings["global"] = {"scrape_interval": f"{interval}s", "evaluation_interval": f"{interval}s"}
         settings["rule_files"] = [str(SHIPPED / "rules" / "*.yml")]
         del settings["alerting"]
         job = settings["scrape_configs"][0]

@@ -64,10 +64,11 @@ def test_piped_output_is_plain_and_neither_wrapped_nor_cut(
         ("render('[red]größer[/]', escape('[web]'), 'x' * 500)", False),
         ("render(table('task'))", False),
         ("show('json', {}, tasks)", False),
-        ("show('table', {}, tasks)", True),
+        ("show('table', {}, tasks)", False),
+        ("tasks.add_row('日本'); render(tasks)", True),
     ],
 )
-def test_rich_is_imported_only_to_print_a_table(statement: str, imports_rich: bool) -> None:
+def test_rich_is_imported_only_for_a_table_that_needs_more_than_padding(statement: str, imports_rich: bool) -> None:
     program = f"""
 import sys
 from raftchaos.cli.views.output import escape, render, show, table
@@ -78,3 +79,16 @@ print('rich' in sys.modules)
 """
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
     assert result.stdout.splitlines()[-1] == str(imports_rich)
+
+
+@pytest.mark.parametrize("show_header", [True, False])
+def test_a_padded_table_looks_as_rich_draws_it(show_header: bool, capsys: pytest.CaptureFixture[str]) -> None:
+    rows = table("task", "count", "reason", right=["count"])
+    rows.show_header = show_header
+    rows.add_row("[green]a-1[/]", "7", escape("[red] is no tag"))
+    rows.add_row("a-long-name", "1234567", "")
+    render(rows, "a line", rows)
+    padded = capsys.readouterr().out
+    render(rows.__rich__(), "a line", rows.__rich__())
+    assert padded == capsys.readouterr().out
+    assert rows.padded(20, color=False) is None

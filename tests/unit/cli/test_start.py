@@ -37,6 +37,7 @@ UNUSED_BY_PEER_COMMANDS = (
     "psutil",
     "uvloop",
     "cryptography",
+    "raftchaos.model.api.report",
 )
 """The modules that a command which only calls a peer must not import."""
 
