@@ -1,18 +1,18 @@
-// The analytics page: the decomposition of one metric of one node, beside its forecast.
+// The analytics page: what one node has found, and the decomposition and forecast of one of its metrics.
 import { useMemo, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Chart } from "./chart.jsx";
+import { Anomalies, Health, Insights } from "./findings.jsx";
 import { useQuery } from "./live.js";
 import { Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
-import { compareNames, formatDate, formatDuration, formatPrecise } from "./format.js";
+import { compareNames, formatDate, formatDuration, formatQuantity } from "./format.js";
 
-// A peer records one value per minute.
+// Each refresh makes the peer fit models.
 const EVERY_MINUTE = { seconds: 60, events: false };
-const HORIZON_MINUTES = 60;
+const HORIZON_MINUTES = 30;
 // This much history is drawn before the forecast.
 const HISTORY_SECONDS = 3 * 3600;
-const DEFAULT_METRIC = "total_events";
-const NO_SPANS = [];
+const DEFAULT_METRIC = "requests";
 
 export function Analytics() {
   const [chosenNode, setNode] = useState(null);
@@ -30,13 +30,22 @@ export function Analytics() {
       </PageTitle>
       <div class="inline choices">
         <Dropdown label="Node" value={node} options={nodes} onChange={setNode} />
-        <Dropdown label="Metric" value={chosenMetric} options={recorded?.metrics ?? []} onChange={setMetric} />
       </div>
       {node && (
-        <div class="columns halves" key={key}>
-          <Decomposition node={node} metric={chosenMetric} />
-          <Forecast node={node} metric={chosenMetric} />
-        </div>
+        <>
+          <Insights node={node} />
+          <div class="columns even">
+            <Anomalies node={node} />
+            <Health node={node} />
+          </div>
+          <div class="inline choices">
+            <Dropdown label="Metric" value={chosenMetric} options={recorded?.metrics ?? []} onChange={setMetric} />
+          </div>
+          <div class="columns halves" key={key}>
+            <Decomposition node={node} metric={chosenMetric} />
+            <Forecast node={node} metric={chosenMetric} />
+          </div>
+        </>
       )}
     </>
   );
@@ -56,12 +65,15 @@ function Dropdown({ label, value, options, onChange }) {
   );
 }
 
+const useDecomposition = (node, metric) =>
+  useQuery(encodePath`/analytics/decompositions/${metric}?node=${node}`, EVERY_MINUTE);
+
 function Decomposition({ node, metric }) {
-  const { data, problem } = useQuery(encodePath`/analytics/decompositions/${metric}?node=${node}`, EVERY_MINUTE);
+  const { data, problem } = useDecomposition(node, metric);
   const [cursorIndex, setCursorIndex] = useState(null);
   const charts = useMemo(() => data && decompositionCharts(data.decomposition), [data]);
   if (!data) return <Unavailable title="Decomposition" problem={problem} />;
-  const { start, stepSeconds, trend, notes = [] } = data.decomposition;
+  const { start, stepSeconds, trend, unit, faultPeriods = [], notes = [] } = data.decomposition;
   const times = trend.map((_, index) => start + index * stepSeconds);
   const index = Math.min(cursorIndex ?? Infinity, times.length - 1);
   return (
@@ -73,14 +85,18 @@ function Decomposition({ node, metric }) {
       <ProblemAlert problem={problem} variant="notice" />
       {charts.map(({ name, lines }, position) => (
         <div class="plot" key={name}>
-          <Legend entries={lines.map(([label, kind, values]) => [label, kind, formatPrecise(values[index])])} />
+          <Legend
+            entries={lines.map(([label, kind, values]) => [label, kind, formatQuantity(values[index], unit)])}
+            hasFaults={position === 0 && faultPeriods.length > 0}
+          />
           <Chart
             label={`${name} of ${metric}`}
             from={times[0]}
             to={times.at(-1)}
             times={times}
             lines={lines}
-            shadedSpans={NO_SPANS}
+            shadedSpans={faultPeriods}
+            unit={unit}
             showTimeAxis={position === charts.length - 1}
             fitToValues
             cursorIndex={cursorIndex}
@@ -116,27 +132,28 @@ function decompositionCharts({ observed, trend, seasons, remainder }) {
 function Forecast({ node, metric }) {
   const forecastPath = encodePath`/analytics/forecasts/${metric}?node=${node}&horizon=${HORIZON_MINUTES}`;
   const { data, problem } = useQuery(forecastPath, EVERY_MINUTE);
-  const end = data?.forecast.expected[0].at;
-  const historyPath = encodePath`/analytics/series/${metric}?node=${node}&stepSeconds=60&start=${end - HISTORY_SECONDS}&end=${end}`;
-  const { data: history } = useQuery(data && historyPath, EVERY_MINUTE);
+  const history = useDecomposition(node, metric).data?.decomposition;
   const [cursorIndex, setCursorIndex] = useState(null);
-  const chart = useMemo(() => data && forecastChart(data.forecast.expected, history?.series), [data, history]);
+  const chart = useMemo(() => data && forecastChart(data.forecast.expected, history), [data, history]);
   if (!data) return <Unavailable title="Forecast" problem={problem} />;
   const { times, lines } = chart;
+  const { unit } = data.forecast;
+  const faultPeriods = history?.faultPeriods?.filter(([, end]) => end > times[0]) ?? [];
   const index = Math.min(cursorIndex ?? Infinity, times.length - 1);
   const [observed, value, low80, high80, low95, high95] = lines.map(([, , values]) => values[index]);
-  const range = (low, high) => (low == null ? "–" : `${formatPrecise(low)} to ${formatPrecise(high)}`);
+  const range = (low, high) => (low == null ? "–" : `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`);
   return (
     <Card title="Forecast" class="forecast" aside={<span class="soft">{formatDate(times[index] * 1000)}</span>}>
       <ProblemAlert problem={problem} variant="notice" />
       <div class="plot">
         <Legend
           entries={[
-            ["Observed", "p50", formatPrecise(observed)],
-            ["Forecast", "p99", formatPrecise(value)],
+            ["Observed", "p50", formatQuantity(observed, unit)],
+            ["Forecast", "p99", formatQuantity(value, unit)],
             ["80 %", "band inner", range(low80, high80)],
             ["95 %", "band", range(low95, high95)],
           ]}
+          hasFaults={faultPeriods.length > 0}
         />
         <Chart
           label={`Forecast of ${metric} with intervals of 80 and 95 %`}
@@ -145,7 +162,8 @@ function Forecast({ node, metric }) {
           times={times}
           lines={lines}
           bands={INTERVAL_BANDS}
-          shadedSpans={NO_SPANS}
+          shadedSpans={faultPeriods}
+          unit={unit}
           height={280}
           showTimeAxis
           fitToValues
@@ -154,7 +172,7 @@ function Forecast({ node, metric }) {
         />
       </div>
       <p class="soft hint">
-        The next {HORIZON_MINUTES} minutes, by {data.forecast.models}. {data.forecast.notes?.join(" ")}
+        The next {HORIZON_MINUTES} minutes without faults, by {data.forecast.models}. {data.forecast.notes?.join(" ")}
       </p>
     </Card>
   );
@@ -167,25 +185,28 @@ const INTERVAL_BANDS = [
 ];
 
 function forecastChart(expected, history) {
-  const past = history?.values ?? [];
+  const past = (history?.observed ?? [])
+    .map((value, index) => ({ at: history.start + index * history.stepSeconds, value }))
+    .filter(({ at }) => at >= expected[0].at - HISTORY_SECONDS && at < expected[0].at);
   const future = (field) => [...past.map(() => null), ...expected.map((step) => step[field])];
   return {
-    times: [...past.map((_, index) => history.start + index * history.step), ...expected.map(({ at }) => at)],
+    times: [...past, ...expected].map(({ at }) => at),
     lines: [
-      ["Observed", "p50", [...past, ...expected.map(() => null)]],
+      ["Observed", "p50", [...past.map(({ value }) => value), ...expected.map(() => null)]],
       ["Forecast", "p99", future("value")],
       ...["low80", "high80", "low95", "high95"].map((field) => [field, "band", future(field)]),
     ],
   };
 }
 
-const Legend = ({ entries }) => (
+const Legend = ({ entries, hasFaults }) => (
   <div class="legend">
     {entries.map(([label, kind, value]) => (
       <span key={label} class={`key ${kind}`}>
         {label} <b>{value}</b>
       </span>
     ))}
+    {hasFaults && <span class="key shade">Fault and recovery</span>}
   </div>
 );
 

@@ -1,12 +1,12 @@
 // A time series chart, drawn by uPlot in the colors of the page.
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { formatDayAndTime, formatNumber, formatPrecise, formatTime } from "./format.js";
+import { formatDayAndTime, formatNumber, formatQuantity, formatTime } from "./format.js";
 
 const DEFAULT_HEIGHT_PX = 120;
 const TIME_AXIS_PX = 26;
-// This leaves room for a sign and four digits.
-const WIDE_VALUE_AXIS_PX = 60;
+// This leaves room for a sign, four digits and a unit.
+const WIDE_VALUE_AXIS_PX = 72;
 const SECONDS_PER_DAY = 86_400;
 // In console.css, .track and the slider leave the same space on their right.
 const VALUE_AXIS_PX = 44;
@@ -26,7 +26,7 @@ function isolatedIndexes(plot, seriesIndex) {
  * - `shadedSpans` are `[from, to]` periods with a shaded background.
  * - `markerTime`, if given, is marked with a dashed vertical line.
  * - `bands` are `[upper, lower]` indexes into `lines`. The area between the two lines is filled.
- * - The value axis starts at 0, unless `fitToValues` is set.
+ * - The value axis starts at 0, unless `fitToValues` is set. Its labels then have the `unit`.
  * - `cursorIndex` is an index into `times`, or null. `onCursorMove` receives the same for the pointer's position.
  */
 export function Chart({
@@ -42,6 +42,7 @@ export function Chart({
   onCursorMove,
   bands = [],
   fitToValues = false,
+  unit,
   height: plotHeight = DEFAULT_HEIGHT_PX,
 }) {
   const height = plotHeight + (showTimeAxis ? TIME_AXIS_PX : 0);
@@ -57,7 +58,7 @@ export function Chart({
     const createPlot = () => {
       plotRef.current?.destroy();
       plotRef.current = new uPlot(
-        plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, onCursorMove }),
+        plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, unit, onCursorMove }),
         plotData(latestProps.current),
         container,
       );
@@ -85,7 +86,7 @@ const isNearEdge = (plot, time, margin) =>
   Math.min(plot.valToPos(time, "x"), plot.width - VALUE_AXIS_PX - plot.valToPos(time, "x")) < margin;
 const plotData = ({ times, lines }) => [times, ...lines.map(([, , values]) => values)];
 
-function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, onCursorMove }) {
+function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, unit, onCursorMove }) {
   const style = getComputedStyle(container);
   const colour = (name) => style.getPropertyValue(`--${name}`);
   const axisStyle = { stroke: colour("soft"), font: `11px ${style.fontFamily}`, ticks: { show: false } };
@@ -151,7 +152,7 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
         gap: 6,
         space: 36,
         grid,
-        values: (plot, ticks) => ticks.map(fitToValues ? formatPrecise : formatNumber),
+        values: (plot, ticks) => ticks.map((tick) => (fitToValues ? formatQuantity(tick, unit) : formatNumber(tick))),
       },
     ],
     hooks: {

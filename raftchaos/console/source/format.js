@@ -20,6 +20,13 @@ export const formatNumber = (value) =>
 export const formatPrecise = (value) =>
   value == null ? "–" : fourDigitFormat.format(Math.abs(value) < 1e-9 ? 0 : value);
 
+/** Format a value with a unit of the analytics API, as "12.35 ms" or "240/min". A ratio becomes a percentage. */
+export function formatQuantity(value, unit = "") {
+  if (value == null) return "–";
+  if (unit === "ratio") return formatQuantity(100 * value, "%");
+  return unit === "per minute" ? `${formatPrecise(value)}/min` : `${formatPrecise(value)}\u00a0${unit}`.trim();
+}
+
 /** Format a number with its noun, as "1 node" or "3 nodes". */
 export const formatCount = (value, singular, plural = `${singular}s`) =>
   `${formatNumber(value)} ${value === 1 ? singular : plural}`;
@@ -78,8 +85,17 @@ export const hasEnded = (task) => FINAL_STATUSES.includes(task.status);
 
 const STATES_BY_TONE = {
   good: ["passed", "succeeded", "done", "active node", "completed", "ok"],
-  bad: ["failed", "revertFailed", "aborted", "halted", "bad"],
-  doubt: ["inconclusive", "degraded", "interrupted", "cancelled", "paused", "awaitingApproval", "unreachable"],
+  bad: ["failed", "revertFailed", "aborted", "halted", "bad", "breached", "approaching"],
+  doubt: [
+    "inconclusive",
+    "degraded",
+    "interrupted",
+    "cancelled",
+    "paused",
+    "awaitingApproval",
+    "unreachable",
+    "uncertain",
+  ],
   live: ["running", "active", "granted", "reverting", "recovering"],
 };
 /** Return the CSS class that colors a state: good, bad, doubt, live or calm. */

@@ -1,4 +1,4 @@
-"""The analytics page in a real browser: the decomposition and the forecast of a chosen node."""
+"""The analytics page in a real browser: the findings, the decomposition and the forecast of a chosen node."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from pathlib import Path
 
 import numpy as np
 
+from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.recording import storage
+from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.system.clock import SystemClock
 from tests.support.processes.browser_driver import Browser
@@ -20,6 +22,7 @@ MINUTES = 6 * 60
 
 def start_with_recording(cluster: Cluster) -> None:
     """Start three peers. Only node-2 has a recording: six hours in which latency rises and swings once an hour."""
+    cluster.config = {"objective": {"latency_p95": 80}}
     cluster.start(3)
     cluster.wait_ready()
     peer = cluster["node-2"]
@@ -31,6 +34,7 @@ def start_with_recording(cluster: Cluster) -> None:
     )
     recording = ChaosAnalytics(SystemClock())
     recording.record_events(time.time() - 60.0 * (MINUTES - minutes), "request", latency_ms=latency)
+    AdvancedAnalyticsEngine(recording).register_faults([KnownFault("slow", time.time() - 1800, time.time() - 1700)])
     storage.save(recording, peer.data)
     peer.start()
     cluster.wait_ready()
@@ -51,6 +55,9 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     await browser.click("Analytics")
     await choose(browser, "node", "node-1")
     await browser.sees("at least 10 are needed")
+    await browser.sees("Waiting for six minutes of readings")
+    await browser.sees("Waiting for traffic through a proxy")
+    await browser.sees("No anomalies were found")
 
     await choose(browser, "node", "node-2")
     await choose(browser, "metric", "latency_p95")
@@ -59,6 +66,9 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     await browser.until("document.querySelectorAll('.forecast canvas').length === 1")
     trend = await browser.value("parseFloat(document.querySelector('.decomposition .key.p99 b').innerText)")
     assert 130 < trend < 142
+    assert await browser.value("document.querySelector('.forecast .key.p99 b').innerText.endsWith('ms')")
+    await browser.until("document.querySelectorAll('.key.shade').length === 2")
+    await browser.sees("is already above its objective of 80 ms", 120)
 
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
     violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"

@@ -1,0 +1,119 @@
+// The cards of the analytics page that cover all metrics of a node: insights, anomalies and health.
+import { encodePath } from "./api.js";
+import { useQuery } from "./live.js";
+import { ApiMessage, Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./components.jsx";
+import { capitalize, formatNames, formatNumber, formatQuantity } from "./format.js";
+
+const POLLED = { seconds: 10, events: false };
+
+const MISSING_REASONS = {
+  tooFewReadings: "Waiting for six minutes of readings without faults",
+  noRecentReadings: "Waiting for the traffic to resume, or for a fault to end",
+  unknownEndpoint: "Waiting for a request to the endpoint of an objective",
+  modelFailed: "No model could be fitted (see the peer's log)",
+};
+
+/** A card that calls `children` with the answer of `/analytics/NAME`. */
+function AnalyticsCard({ name, node, children }) {
+  const { data, problem } = useQuery(encodePath`/analytics/${name}?node=${node}`, POLLED);
+  return (
+    <Card title={capitalize(name)} class={name}>
+      {data && <ProblemAlert problem={problem} variant="notice" />}
+      {data ? children(data) : <Loading problem={problem} />}
+    </Card>
+  );
+}
+
+const INSIGHT_COLUMNS = [
+  ["Metric", ({ metric }) => metric],
+  ["Status", ({ status }) => <StateBadge state={status} />],
+  ["Latest", ({ current, unit }) => formatQuantity(current, unit)],
+  ["Forecast", ({ predicted, unit }) => formatQuantity(predicted, unit)],
+  ["95 % interval", ({ low, high, unit }) => `${formatQuantity(low, unit)} to ${formatQuantity(high, unit)}`],
+  ["Due", ({ dueAt }) => <RelativeTime ms={dueAt * 1000} />],
+  ["Limit", ({ limit, unit }) => `${limit.side === "upper" ? "≤" : "≥"} ${formatQuantity(limit.value, unit)}`],
+];
+
+export const Insights = ({ node }) => (
+  <AnalyticsCard name="insights" node={node}>
+    {({ insights, missing = {} }) => (
+      <>
+        {insights
+          .filter(({ status }) => status !== "ok")
+          .map(({ metric, status, recommendation }) => (
+            <p key={metric} class={status === "uncertain" ? "notice" : "trouble"}>
+              <ApiMessage text={recommendation} />
+            </p>
+          ))}
+        <Table
+          label="Insights"
+          columns={INSIGHT_COLUMNS}
+          rows={insights}
+          rowKey={({ metric }) => metric}
+          emptyMessage="No insights yet."
+        />
+        {[...new Set(Object.values(missing))].map((reason) => (
+          <p key={reason} class="soft hint">
+            {MISSING_REASONS[reason]}:{" "}
+            {Object.keys(missing)
+              .filter((metric) => missing[metric] === reason)
+              .join(", ")}
+            .
+          </p>
+        ))}
+      </>
+    )}
+  </AnalyticsCard>
+);
+
+const ANOMALY_COLUMNS = [
+  ["Type", ({ type }) => capitalize(type.replaceAll("_", " "))],
+  ["Affects", ({ metric, affected }) => formatNames(affected?.length ? affected : [metric])],
+  ["Began", ({ openedAt }) => <RelativeTime ms={openedAt * 1000} />],
+  ["Ended", ({ closedAt }) => (closedAt ? <RelativeTime ms={closedAt * 1000} /> : "not yet")],
+  ["Severity", ({ severity }) => `${severity.toFixed(2)} of 1`],
+  ["Cause", ({ expected }) => (expected ? "injected fault" : <StateBadge state="bad">unexplained</StateBadge>)],
+];
+
+export const Anomalies = ({ node }) => (
+  <AnalyticsCard name="anomalies" node={node}>
+    {({ anomalies }) => (
+      <Table
+        label="Anomalies of the last hour"
+        columns={ANOMALY_COLUMNS}
+        rows={anomalies}
+        rowKey={({ id }) => id}
+        emptyMessage="No anomalies were found in the last hour."
+      />
+    )}
+  </AnalyticsCard>
+);
+
+const HEALTH_COLUMNS = [
+  ["Component", ({ component }) => capitalize(component)],
+  ["Points lost", ({ impact }) => formatNumber(-impact)],
+];
+
+export const Health = ({ node }) => (
+  <AnalyticsCard name="health" node={node}>
+    {({ health }) =>
+      health?.score == null ? (
+        <p class="none">Waiting for traffic through a proxy of this node.</p>
+      ) : (
+        <>
+          <p>
+            <b>{Math.round(health.score)} of 100</b> in the last minute
+          </p>
+          <Table
+            label="Components that lower the health"
+            columns={HEALTH_COLUMNS}
+            rows={health.factors.filter(({ impact }) => impact < 0)}
+            rowKey={({ component }) => component}
+            emptyMessage="Nothing lowers the score."
+          />
+          {health.unknown.length > 0 && <p class="soft hint">Not measured: {health.unknown.join(", ")}.</p>}
+        </>
+      )
+    }
+  </AnalyticsCard>
+);
