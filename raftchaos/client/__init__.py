@@ -91,7 +91,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls):
             that runs with `--insecure`. The default is the peer that this user runs on this machine. If that is
             ambiguous, `UsageError` lists the peers.
         timeout: The number of seconds for which a call keeps retrying.
-        validation_timeout: The additional seconds for a call that sends a document. A peer that has just started on a
+        validation_timeout: The additional seconds for a call that sends a document. A peer that has been idle on a
             busy machine needs them to load its validator.
         credentials: The identity of the caller, such as `Credentials.of(TOKEN)`. Without credentials, the client uses
             the Unix socket of a peer that runs on this machine as the same OS user.

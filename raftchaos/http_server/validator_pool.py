@@ -58,7 +58,9 @@ class Submission(Record, frozen=True):
 class ValidatorPool:
     """A validator that handles one document per caller at a time, so that a busy caller delays only itself."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, stop_when_idle: bool = True) -> None:
+        """Create a pool. Stopping idle workers saves memory, but delays the next document by a second or more."""
+        self._stop_when_idle = stop_when_idle
         self._caller_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def validate_submission(
@@ -114,7 +116,8 @@ class ValidatorPool:
             ) from None
         finally:
             caller_lock.release()
-            _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
+            if self._stop_when_idle:
+                _set_idle_timer(limits.VALIDATION_IDLE_TIMEOUT, _stop_idle_workers)
         if not response:
             raise TooLarge(
                 f"the document is too complex: it takes more than {limits.VALIDATION_CPU_SECONDS} s of CPU time or "

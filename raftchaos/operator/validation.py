@@ -26,7 +26,8 @@ _ALL_NAMESPACES: Final = ""
 
 An experiment that targets nodes rather than pods counts as affecting all namespaces, because nodes have no namespace.
 """
-_VALIDATOR_POOL: Final = ValidatorPool()
+# The API server waits only five seconds for the webhook, which may be too short to start the workers again.
+_VALIDATOR_POOL: Final = ValidatorPool(stop_when_idle=False)
 
 
 class ExperimentAnalysis(Record, frozen=True):

@@ -149,3 +149,10 @@ async def test_idle_processes_exit_and_the_next_document_starts_new_ones(monkeyp
         processes = [fork_server, *fork_server.children()]
         # A zombie counts as running.
         await until(lambda processes=processes: not any(process.is_running() for process in processes))
+
+
+async def test_a_pool_can_keep_its_idle_workers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "VALIDATION_IDLE_TIMEOUT", 0)
+    await ValidatorPool(stop_when_idle=False).validate_submission("bob", "request", ORDINARY)
+    await asyncio.sleep(0.01)  # An idle timer would fire before this one.
+    assert validator_pool._idle_workers
