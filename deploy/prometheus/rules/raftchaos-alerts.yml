@@ -75,7 +75,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.metric }} of {{ $labels.instance }} is likely used up within half an hour."
+          summary: "{{ $labels.metric }} of {{ $labels.instance }} is beyond its limit, or probably will be within half an hour."
           runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
       - alert: RaftchaosOperatorIdle
         # None of several operators acts, or the one that does fails again and again.

@@ -251,19 +251,45 @@ tests:
     alert_rule_test:
       - {eval_time: 200s, alertname: RaftchaosHealthLow, exp_alerts: []}
 
-  - name: a disk is likely full soon
-    interval: 5s
+  - name: each metric gets a warning, which clears when the metric recovers or has no insight
+    interval: 1m
     input_series:
-      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="disk_percent"}', values: "0.95x100"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="requests"}', values: "0.95x7 0.1 0.1"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="error_ratio"}', values: "1x7 NaN NaN"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="latency_p95"}', values: "1x7 NaN NaN"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="cpu_percent"}', values: "0.95x7 0.1 0.1"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="memory_percent"}', values: "0.95x7 0.1 0.1"}
+      - {series: 'raftchaos_forecast_crossing_probability{job="j", instance="a", metric="disk_percent"}', values: "0.95x7 0.1 0.1"}
     alert_rule_test:
       - {eval_time: 60s, alertname: RaftchaosForecastBreach, exp_alerts: []}
       - eval_time: 400s
         alertname: RaftchaosForecastBreach
         exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: a, metric: requests}
+            exp_annotations:
+              summary: "requests of a is beyond its limit, or probably will be within half an hour."
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
+          - exp_labels: {severity: warning, job: j, instance: a, metric: error_ratio}
+            exp_annotations:
+              summary: "error_ratio of a is beyond its limit, or probably will be within half an hour."
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
+          - exp_labels: {severity: warning, job: j, instance: a, metric: latency_p95}
+            exp_annotations:
+              summary: "latency_p95 of a is beyond its limit, or probably will be within half an hour."
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
+          - exp_labels: {severity: warning, job: j, instance: a, metric: cpu_percent}
+            exp_annotations:
+              summary: "cpu_percent of a is beyond its limit, or probably will be within half an hour."
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
+          - exp_labels: {severity: warning, job: j, instance: a, metric: memory_percent}
+            exp_annotations:
+              summary: "memory_percent of a is beyond its limit, or probably will be within half an hour."
+              runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
           - exp_labels: {severity: warning, job: j, instance: a, metric: disk_percent}
             exp_annotations:
-              summary: "disk_percent of a is likely used up within half an hour."
+              summary: "disk_percent of a is beyond its limit, or probably will be within half an hour."
               runbook_url: https://github.com/raftchaos/raftchaos/blob/main/docs/runbooks/forecast-breach.md
+      - {eval_time: 8m, alertname: RaftchaosForecastBreach, exp_alerts: []}
   - name: it may be, or may not
     interval: 5s
     input_series:
