@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from grafana.source.panels import (
     BAD_IF_ANY,
@@ -195,27 +195,69 @@ _EVENTS: Final = Row(
     ),
 )
 
-_RESOURCES: Final = {"cpu_percent": "the CPU", "memory_percent": "memory", "disk_percent": "the disk"}
-_WARM_UP_TEXT: Final = "not known in the first hour"
+
+class _Subject(NamedTuple):
+    """A metric that gets insights. `conversion` is the PromQL that turns its values into Grafana's `unit`."""
+
+    metric: str
+    name: str
+    unit: str
+    conversion: str = ""
+    soft_max: float | None = None
 
 
-def _band(metric: str, resource: str) -> Panel:
-    """Draw a resource's forecast next to its actual use, taking the maximum over the peers."""
-    suffix_by_legend = {"upper": "upper", "lower": "lower", "predicted": "predicted", "came": "actual"}
+_SUBJECTS: Final = (
+    _Subject("requests", "the traffic", "reqps", " / 60"),
+    _Subject("latency_p95", "the latency", "s", " / 1000"),
+    _Subject("error_ratio", "the error ratio", "percentunit", soft_max=0.05),  # Its limit is a few percent.
+    _Subject("cpu_percent", "CPU use", "percent"),
+    _Subject("memory_percent", "memory use", "percent"),
+    _Subject("disk_percent", "disk use", "percent"),
+)
+_BAND_COLORS: Final = {"upper": "light-blue", "lower": "light-blue", "predicted": BLUE}
+
+
+def _forecast(subject: _Subject) -> Panel:
+    """Draw a metric's current insight. Each peer has its own limit, so all lines are those of the peer most at risk."""
+    probability = without_nan(selector("raftchaos_forecast_crossing_probability", metric=subject.metric))
+    colors = {**_BAND_COLORS, "current": "orange", "limit": RED}
+    queries = []
+    for statistic in colors:
+        series = without_nan(selector("raftchaos_insight", metric=subject.metric, statistic=statistic))
+        most_at_risk = f"max by (metric) ({series} and on (job, instance) topk(1, {probability}))"
+        queries.append(Query(most_at_risk + subject.conversion, statistic))
     return lines(
-        f"Forecast band of {resource}",
-        f"Was the use of {resource} within its forecast?",
-        *(
-            Query(without_nan(f"max by (metric) ({selector(f'raftchaos_forecast_{suffix}', metric=metric)})"), legend)
-            for legend, suffix in suffix_by_legend.items()
-        ),
+        f"Forecast of {subject.name}",
+        f"Will {subject.name} stay within its limit for up to half an hour, at the peer that is most at risk?",
+        *queries,
         band=("upper", "lower"),
-        colors={"upper": "light-blue", "lower": "light-blue", "predicted": BLUE, "came": "orange"},
-        unit="percent",
-        empty=_WARM_UP_TEXT,
+        colors=colors,
+        unit=subject.unit,
+        soft_max=subject.soft_max,
         width=8,
     )
 
+
+def _past_forecast(subject: _Subject) -> Panel:
+    """Draw the last forecast that has come due next to the actual value, taking the maximum over the peers."""
+    colors = {**_BAND_COLORS, "actual": "orange"}
+    queries = []
+    for statistic in colors:
+        series = without_nan(selector(f"raftchaos_forecast_{statistic}", metric=subject.metric))
+        queries.append(Query(f"max by (metric) {series}{subject.conversion}", statistic))
+    return lines(
+        f"Past forecasts of {subject.name}",
+        f"Was {subject.name} within the 95 % interval of its forecast?",
+        *queries,
+        band=("upper", "lower"),
+        colors=colors,
+        unit=subject.unit,
+        soft_max=subject.soft_max,
+        width=8,
+    )
+
+
+_FORECASTS: Final = Row("Will a limit be crossed?", tuple(map(_forecast, _SUBJECTS)))
 
 _FINDINGS: Final = Row(
     "What did the analysts find?",
@@ -240,15 +282,14 @@ _FINDINGS: Final = Row(
             Query(f"min by (component) ({selector('raftchaos_health_score')} >= 0)", "{{component}}"),
             thresholds=_HEALTH,
         ),
-        *(_band(metric, resource) for metric, resource in _RESOURCES.items()),
+        *map(_past_forecast, _SUBJECTS),
         lines(
-            "Resources that run out",
-            "How likely is a resource to run out within half an hour?",
+            "Risk of crossing a limit",
+            "How likely is each metric to be beyond its limit within half an hour?",
             Query(
                 without_nan(f"max by (metric) ({selector('raftchaos_forecast_crossing_probability')})"), "{{metric}}"
             ),
             unit="percentunit",
-            empty=_WARM_UP_TEXT,
         ),
         lines(
             "Insights",
@@ -261,7 +302,6 @@ _FINDINGS: Final = Row(
             Query(f"avg({selector('raftchaos_forecast_coverage_ratio')} >= 0)"),
             unit="percentunit",
             thresholds=((None, RED), (0.85, YELLOW), (0.91, GREEN)),
-            empty="not yet",
             height=8,
         ),
         number(
@@ -270,7 +310,6 @@ _FINDINGS: Final = Row(
             Query(f"avg({selector('raftchaos_forecast_error_ratio')} >= 0)"),
             unit="short",
             thresholds=((None, GREEN), (1, YELLOW)),
-            empty="not yet",
             height=8,
         ),
         bars(
@@ -288,38 +327,24 @@ _FINDINGS: Final = Row(
 )
 
 
-def _decomposition(metric: str, subject: str, unit: str) -> Panel:
+def _decomposition(subject: _Subject) -> Panel:
     """Draw the components of a metric. They are averaged over the peers, so that they still add up."""
     colors = {"observed": "light-blue", "trend": BLUE, "seasonal": GREEN, "remainder": "orange"}
     queries = []
     for component in colors:
-        series = without_nan(selector("raftchaos_decomposition", metric=metric, component=component))
-        average = f"avg by (metric) {series}"
-        if unit == "s":  # The analyst records latency in milliseconds.
-            average += " / 1000"
-        queries.append(Query(average, component))
+        series = without_nan(selector("raftchaos_decomposition", metric=subject.metric, component=component))
+        queries.append(Query(f"avg by (metric) {series}{subject.conversion}", component))
     return lines(
-        f"Decomposition of {subject}",
-        f"How much of {subject} is trend, season or remainder, on average over the peers?",
+        f"Decomposition of {subject.name}",
+        f"How much of {subject.name} is trend, season or remainder, on average over the peers?",
         *queries,
         colors=colors,
-        unit=unit,
-        empty=_WARM_UP_TEXT,
+        unit=subject.unit,
+        soft_max=subject.soft_max,
         width=8,
     )
 
 
-_DECOMPOSITIONS: Final = Row(
-    "What is trend, and what is season?",
-    (
-        _decomposition("total_events", "the traffic", "short"),
-        _decomposition("latency_p95", "the latency", "s"),
-        _decomposition("error_ratio", "the error ratio", "percentunit"),
-        _decomposition("cpu_percent", "CPU use", "percent"),
-        _decomposition("memory_percent", "memory use", "percent"),
-        _decomposition("disk_percent", "disk use", "percent"),
-    ),
-    open=False,
-)
+_DECOMPOSITIONS: Final = Row("What is trend, and what is season?", tuple(map(_decomposition, _SUBJECTS)), open=False)
 
-ROWS: Final = (_IMPACT, _EVENTS, _FINDINGS, _DECOMPOSITIONS)
+ROWS: Final = (_IMPACT, _FORECASTS, _EVENTS, _FINDINGS, _DECOMPOSITIONS)

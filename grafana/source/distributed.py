@@ -61,6 +61,7 @@ _HEALTH_ROW: Final = Row(
             Query(f"{by_name('raftchaos_is_leader')} == 1", "{{node}}"),
             thresholds=((None, GREEN),),
             texts={"1": ("leads", GREEN)},
+            empty="Waiting for a leader",
         ),
         number(
             "Term",
@@ -82,7 +83,7 @@ _HEALTH_ROW: Final = Row(
             ),
             unit="percentunit",
             thresholds=((None, RED), (0.9, YELLOW), (1, GREEN)),
-            empty="none has ended",
+            empty="Waiting for an experiment to end",
         ),
         states("Node status", "When was each node healthy?", Query(node_states(), "{{node}}"), texts=NODE),
         states(

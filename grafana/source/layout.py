@@ -11,7 +11,7 @@ from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.models import dashboard as models
 
 from grafana.source.panels import SOURCE, Panel, Row
-from grafana.source.queries import SCOPE, cluster
+from grafana.source.queries import SCOPE, cluster, selector
 from raftchaos.dashboards.export import DEFAULT_RUNBOOKS_URL
 
 COLUMNS: Final = 24
@@ -41,9 +41,10 @@ def dashboard(name: str, purpose: str, rows: Sequence[Row], variables: Sequence[
         builders.DashboardLink("Runbooks").type(models.DashboardLinkType.LINK).url(f"{DEFAULT_RUNBOOKS_URL}/README.md")
     )
     builder.link(runbooks.target_blank(True))
-    builder.annotation(_experiments())
+    builder.annotation(_experiments()).annotation(_faults())
     document = json.loads(JSONEncoder(sort_keys=True).encode(builder.build()))
-    document["annotations"]["list"][0] |= _ANNOTATION_EXTRAS
+    for annotation in document["annotations"]["list"]:
+        annotation.update(_ANNOTATION_EXTRAS[annotation["name"]])
     document["panels"] = _lay_out(rows)
     return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
@@ -116,7 +117,10 @@ def _task() -> builders.QueryVariable:
 _OPTIONAL_VARIABLES = {"node": _node, "task": _task}
 
 
-_ANNOTATION_EXTRAS: Final = {"titleFormat": "{{task}}", "step": "20s"}
+_ANNOTATION_EXTRAS: Final = {
+    "Experiments": {"titleFormat": "{{task}}", "step": "20s"},
+    "Faults": {"titleFormat": "{{fault}}", "step": "5s"},
+}
 """Annotation settings that Grafana's data source reads but the SDK's builder lacks.
 
 Without them, annotations have no titles, and experiments shorter than a minute are not marked.
@@ -128,3 +132,9 @@ def _experiments() -> builders.AnnotationQuery:
     running = f"{cluster('raftchaos_task_status', status='running')} == 1"
     builder = builders.AnnotationQuery().name("Experiments").datasource(SOURCE).enable(True).icon_color("orange")
     return builder.expr(running)
+
+
+def _faults() -> builders.AnnotationQuery:
+    """Return the annotation that shades the time in which a fault was active on one of the selected peers."""
+    builder = builders.AnnotationQuery().name("Faults").datasource(SOURCE).enable(True).icon_color("red")
+    return builder.expr(f"max by (fault) ({selector('raftchaos_active_faults')}) > 0")

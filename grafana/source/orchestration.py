@@ -160,6 +160,7 @@ _FAULTS: Final = Row(
             "Active faults",
             "When was each fault active?",
             Query(f"sum by (fault) ({selector('raftchaos_active_faults')}) > 0", "{{fault}}"),
+            empty="Waiting for a fault",
             stacked=True,
         ),
         bars(

@@ -15,6 +15,7 @@ from grafana_foundation_sdk.models.heatmap import HeatmapColorMode
 from grafana_foundation_sdk.models.prometheus import PromQueryFormat
 
 from grafana.source.queries import Query
+from grafana.source.waiting import waiting_text
 
 SOURCE: Final = models.DataSourceRef(type_val="prometheus", uid="$datasource")
 """The data source of every panel, which a dashboard variable selects."""
@@ -31,9 +32,6 @@ Thresholds = Sequence[tuple[float | None, str]]
 GOOD_IF_ONE: Final[Thresholds] = ((None, RED), (1, GREEN))
 BAD_IF_ANY: Final[Thresholds] = ((None, GREEN), (1, RED))
 NEUTRAL: Final[Thresholds] = ((None, BLUE),)
-
-NO_DATA_TEXT: Final = "none in this time range"
-"""The text of a panel without data."""
 
 SOFT_MAX_BY_UNIT: Final = {"s": 0.001, "percent": 100, "percentunit": 1}
 """The soft maximum of an axis by unit (default 2). Grafana would use 100 for a line that stays at 0."""
@@ -65,13 +63,13 @@ def number(
     unit: str = "none",
     thresholds: Thresholds = NEUTRAL,
     texts: Mapping[str, tuple[str, str]] | None = None,
-    empty: str = "unknown",
+    empty: str = "",
     width: int = 4,
     height: int = 4,
 ) -> Panel:
     """Return a stat panel with the current value.
 
-    `texts` maps a value to a text and a color. `empty` is shown in gray if there is no value. The query is made
+    `texts` maps a value to a text and a color. `empty` replaces the gray `waiting_text`. The query is made
     instant, because a range query would show its last value even if that is stale.
     """
     reduced = common.ReduceDataOptions().calcs(["lastNotNull"])
@@ -81,7 +79,8 @@ def number(
     )
     if query.legend:
         builder.text_mode(kinds.BigValueTextMode.VALUE_AND_NAME)
-    builder.mappings([_no_value_mapping(empty), *([_texts(texts)] if texts else [])])
+    empty = empty or waiting_text(query.expression)
+    builder.no_value(empty).mappings([_no_value_mapping(empty), *([_texts(texts)] if texts else [])])
     return Panel(title, builder, width, height)
 
 
@@ -94,21 +93,24 @@ def lines(
     stacked: bool = False,
     band: tuple[str, str] | None = None,
     colors: Mapping[str, str] | None = None,
-    empty: str = NO_DATA_TEXT,
+    soft_max: float | None = None,
+    empty: str = "",
     width: int = 12,
     height: int = 8,
 ) -> Panel:
     """Return a time series panel whose axis starts at zero.
 
     `band` gives the legends of an upper and a lower series, between which the area is filled. `colors` fixes the colors
-    of series by name.
+    of series by name. `empty` replaces the `waiting_text`.
     """
     builder = _common(timeseries.Panel(), title, question, queries, unit, thresholds)
     legend = common.VizLegendOptions().show_legend(True).display_mode(kinds.LegendDisplayMode.LIST)
     builder.legend(legend.placement(kinds.LegendPlacement.BOTTOM)).line_width(1)
     builder.tooltip(common.VizTooltipOptions().mode(kinds.TooltipDisplayMode.MULTI))
     builder.fill_opacity(30 if stacked else 0).color_scheme(_palette()).axis_soft_min(0)
-    builder.axis_soft_max(SOFT_MAX_BY_UNIT.get(unit, 2)).no_value(empty)
+    builder.axis_soft_max(soft_max or SOFT_MAX_BY_UNIT.get(unit, 2))
+    if empty:
+        builder.no_value(empty)
     _set_colors(builder, colors)
     if stacked:
         builder.stacking(common.StackingConfig().mode(kinds.StackingMode.NORMAL).group("A"))
@@ -196,7 +198,7 @@ def _common(
     builder.title(title).description(question).datasource(SOURCE).unit(unit)
     if unit == "none":
         builder.decimals(0)  # Prometheus extrapolates counts to fractions.
-    builder.thresholds(_thresholds(thresholds)).no_value(NO_DATA_TEXT)
+    builder.thresholds(_thresholds(thresholds)).no_value(waiting_text(queries[0].expression))
     for index, query in enumerate(queries):
         builder.with_target(_target(query, chr(ord("A") + index)))
     return builder

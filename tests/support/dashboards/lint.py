@@ -248,7 +248,7 @@ def numbers_are_of_now(document: Document) -> Iterator[str]:
 
 
 def emptiness_is_told(document: Document) -> Iterator[str]:
-    """Require each panel to have its own text for missing data.
+    """Require each panel without data to say what it is waiting for.
 
     A stat panel must show that text in a neutral color, so that it does not look healthy.
     """
@@ -257,8 +257,8 @@ def emptiness_is_told(document: Document) -> Iterator[str]:
         special_mappings = [
             mapping["options"] for mapping in defaults.get("mappings", ()) if mapping["type"] == "special"
         ]
-        if not defaults.get("noValue"):
-            yield f"{panel['title']} does not say that it is empty"
+        if not defaults.get("noValue", "").startswith("Waiting for "):
+            yield f"{panel['title']} does not say what it is waiting for"
         if panel["type"] == "stat" and [mapping["result"]["color"] for mapping in special_mappings] != ["text"]:
             yield f"{panel['title']} has a colour without a value"
 

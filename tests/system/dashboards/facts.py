@@ -24,10 +24,14 @@ def _adds_up(data: Answer, record: ScenarioRecord) -> bool:
     return abs(sum(data.of(query).last for query in "BCD") - data.of("A").last) < 1e-6
 
 
-DECOMPOSITIONS: Final = tuple(
-    f"Decomposition of {subject}"
-    for subject in ("the traffic", "the latency", "the error ratio", "CPU use", "memory use", "disk use")
-)
+def _has_limit(limit: float) -> Fact:
+    """Return the fact that a forecast lies within its band, and is drawn with this limit."""
+    return lambda data, record: _is_within_band(data, record) and data.of("E").last == limit
+
+
+_SUBJECTS: Final = ("the traffic", "the latency", "the error ratio", "CPU use", "memory use", "disk use")
+DECOMPOSITIONS: Final = tuple(f"Decomposition of {subject}" for subject in _SUBJECTS)
+PAST_FORECASTS: Final = tuple(f"Past forecasts of {subject}" for subject in _SUBJECTS)
 
 OVERVIEW: Final[dict[str, Fact]] = {
     # The health covers the last minute.
@@ -161,10 +165,14 @@ ANALYTICS: Final[dict[str, Fact]] = {
     "Anomalies": lambda data, record: data.of(expected="true").peak >= 1,
     "Health by component": lambda data, record: data.names("component") >= {"total", "errors", "anomalies"},
     **dict.fromkeys(DECOMPOSITIONS, _adds_up),
-    "Forecast band of the CPU": _is_within_band,
-    "Forecast band of memory": _is_within_band,
-    "Forecast band of the disk": _is_within_band,
-    "Resources that run out": lambda data, record: data.least >= 0 and data.peak <= 1,
+    **dict.fromkeys(PAST_FORECASTS, _is_within_band),
+    "Forecast of the traffic": lambda data, record: _is_within_band(data, record) and data.of("E").peak > 0,
+    "Forecast of the latency": lambda data, record: _is_within_band(data, record) and 0.02 <= data.of("E").least < 10,
+    "Forecast of the error ratio": lambda data, record: _is_within_band(data, record) and data.of("E").peak <= 0.1,
+    "Forecast of CPU use": _has_limit(90),
+    "Forecast of memory use": _has_limit(95),
+    "Forecast of disk use": _has_limit(95),
+    "Risk of crossing a limit": lambda data, record: data.least >= 0 and data.peak <= 1,
     "Coverage of the intervals": lambda data, record: 0 <= data.last <= 1,
     "Forecast error": lambda data, record: data.last >= 0,
     "Failed forecasts": lambda data, record: data.least >= 0,

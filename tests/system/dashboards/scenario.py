@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import socket
 import tempfile
 import time
@@ -137,8 +138,8 @@ def _kill_the_leader(cluster: Cluster, shop: Shop, record: ScenarioRecord) -> No
 
 
 def _predicts(peer: PeerProcess) -> bool:
-    """Return whether the peer's analyst has enough data to predict."""
-    return "raftchaos_predictions_total 0.0" not in peer.get("/metrics")
+    """Return whether the peer's analyst has an insight about every metric."""
+    return not re.search(r"^raftchaos_insight\{.* NaN$", peer.get("/metrics"), re.MULTILINE)
 
 
 def _address(peer: PeerProcess) -> str:

@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from raftchaos.model.recorded_metrics import FORECAST_METRICS
 from tests.support.processes.cluster_driver import Cluster, Shop, Upstream, wait_until
 from tests.support.services.webhook_receiver import SIGNING_KEY, WebhookReceiver, write_private_file
 from tests.system.dashboards.answers import Answer, answer_of
@@ -76,12 +77,12 @@ class ScrapedScenario:
 
 
 def has_seen_all(prometheus: Prometheus) -> bool:
-    """Return whether Prometheus has seen the killed peer return, a forecast come due, and an expected anomaly."""
+    """Return whether Prometheus has seen the killed peer return, forecasts come due, and an expected anomaly."""
     now = time.time()
     back = prometheus.instant("min(raftchaos_raft_quorum_margin) == 1 and sum(raftchaos_ready) == 3", now)
-    due = prometheus.instant("raftchaos_forecast_actual{metric='cpu_percent'} >= 0", now)
+    due = prometheus.instant("count by (metric) (raftchaos_forecast_actual >= 0)", now)
     explained = prometheus.instant("sum(raftchaos_anomalies_total{expected='true'}) > 0", now)
-    return bool(back) and bool(due) and bool(explained)
+    return bool(back) and len(due) == len(FORECAST_METRICS) and bool(explained)
 
 
 @contextlib.contextmanager

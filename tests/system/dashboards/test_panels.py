@@ -15,7 +15,7 @@ from tests.support.dashboards import lint
 from tests.support.prometheus_rules import prometheus_rules
 from tests.support.requirements import require_programs
 from tests.system.dashboards.answers import answer_of
-from tests.system.dashboards.facts import DECOMPOSITIONS, FACTS
+from tests.system.dashboards.facts import FACTS, PAST_FORECASTS
 from tests.system.dashboards.scraped_scenario import ScrapedScenario, scraped_scenario
 
 pytestmark = pytest.mark.timeout(600)
@@ -44,7 +44,7 @@ UNCHANGED = {
 
 
 _ENDED = "no experiment has ended"
-_HOUR = "forecasts begin after half an hour, and come due half an hour later"
+_NOT_DUE = "no forecast has come due"
 EMPTY_AT_FIRST = {
     "Success rate": _ENDED,
     "Task duration": _ENDED,
@@ -52,13 +52,7 @@ EMPTY_AT_FIRST = {
     "Duration of tasks": _ENDED,
     "Time to revert": "no fault has ended",
     "Time to detect": "an anomaly is found after a minute or two",
-    "Forecast band of the CPU": _HOUR,
-    "Forecast band of memory": _HOUR,
-    "Forecast band of the disk": _HOUR,
-    "Resources that run out": _HOUR,
-    "Coverage of the intervals": _HOUR,
-    "Forecast error": _HOUR,
-    **dict.fromkeys(DECOMPOSITIONS, "a decomposition needs ten steps of five minutes"),
+    **dict.fromkeys((*PAST_FORECASTS, "Coverage of the intervals", "Forecast error"), _NOT_DUE),
 }
 """The panels that may still be empty during the first experiment, each with the reason."""
 

@@ -1,0 +1,42 @@
+"""The text of a panel without data, which says what its metric is waiting for."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+_METRIC_PREFIXES_BY_TEXT: Final = {
+    "Waiting for traffic through a proxy": (
+        "chaos_impact_severity",
+        "health_score",
+        "latency_observed_",
+        "protocol_events_",
+        "requests_",
+    ),
+    "Waiting for six minutes of traffic": ("insight", "decomposition", "forecast_crossing_"),
+    "Waiting for a forecast to come due": ("forecast_upper", "forecast_coverage_", "forecast_error_"),
+    "Waiting for a command or query through a proxy": ("operation_",),
+    "Waiting for an event in the cluster": ("chaos_events_", "raft_commit_seconds"),
+    "Waiting for an experiment": ("orchestration_", "step_status", "task_status"),
+    "Waiting for an experiment to end": ("task_duration_",),
+    "Waiting for a step to end": ("step_duration_",),
+    "Waiting for a fault": ("fault_effect_", "fault_injections_"),
+    "Waiting for a fault to affect a request": ("endpoint_affected_",),
+    "Waiting for a fault that adds latency": ("latency_injected_",),
+    "Waiting for a fault to end": ("revert_seconds",),
+    "Waiting for a fault to cause an anomaly": ("detection_seconds",),
+    "Waiting for a leader": ("lease_age_", "raft_member_behind_"),
+    "Waiting for a peer with TLS": ("certificate_end_",),
+    "Waiting for an experiment in Kubernetes": ("operator_orchestration_", "operator_reconciliation_duration_"),
+    "Waiting for a scrape of the operator": ("operator_",),
+}
+"""The first match applies. Peers always export the metrics that are not listed."""
+
+
+def waiting_text(expression: str) -> str:
+    """Return what to show while an expression has no result, judging by its first metric."""
+    metric = re.findall(r"raftchaos_(\w+)", expression)[0]
+    for text, prefixes in _METRIC_PREFIXES_BY_TEXT.items():
+        if metric.startswith(prefixes):
+            return text
+    return "Waiting for a scrape of the peers"
