@@ -130,7 +130,7 @@ class ClusterStatus(ApiResponse, frozen=True):
     state_hash: str
     """A hash of the replicated state. It is the same on all peers at the same `index`."""
     warnings: tuple[InsightWarning, ...] = ()
-    """The warnings among this peer's latest insights, most urgent first; empty while its analyst is not running."""
+    """The warnings among this peer's latest insights, most urgent first. The field is omitted if there are none."""
 
 
 class NodeView(ApiResponse, frozen=True):
