@@ -13,7 +13,7 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Series
+from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
 from raftchaos.model.api.analytics import Decomposition, ForecastPoint
 
 _WINDOW_READINGS: Final = 60
@@ -81,11 +81,11 @@ def _seasonal(decomposition: Decomposition, times: Floats) -> Floats:
     return total
 
 
-def _outliers(values: Floats) -> np.ndarray:
+def _outliers(values: Floats) -> Mask:
     """Return a mask of the values that are far from their neighbors' median (a Hampel filter)."""
     from scipy.ndimage import median_filter
 
     deviations = np.abs(values - median_filter(values, _OUTLIER_WINDOW_READINGS, mode="mirror"))
     # A low error ratio is mostly 0, so the deviations of 0 say nothing about its noise.
     scale = MAD_TO_SIGMA * np.median(deviations[deviations > 0]) if deviations.any() else 0.0
-    return np.greater(deviations, _OUTLIER_SIGMAS * scale)
+    return np.asarray(deviations > _OUTLIER_SIGMAS * scale)
