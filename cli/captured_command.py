@@ -16,7 +16,7 @@ from raftchaos.capture.router import CapturedDependency, CaptureEvent
 from raftchaos.capture.session import Capture
 from raftchaos.capture.supervisor import FORWARDED_SIGNALS, become_subreaper
 from raftchaos.client import Client
-from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
+from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedReason, describe_untouched
 
 _SIGNAL_EXIT_BASE: Final = 128
 """Shells report a fatal signal as this plus the signal's number."""

@@ -1,4 +1,4 @@
-"""The part of `raftchaos init` that runs the user's service: it scans it, and saves an experiment for each finding.
+"""The part of `raftchaos init` that runs and scans the user's service.
 
 The service is started twice. The first time, `init` tries its login and its requests in order to write the Application
 document. The scan then starts it under capture, because it must see each connection from the beginning.
@@ -18,12 +18,10 @@ import click
 from raftchaos.cli.local_peer import project_secret_dir
 from raftchaos.cli.scan_run import DEFAULT_APPLICATION, print_scan_notes, run_scan
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
-from raftchaos.config import load_settings
-from raftchaos.identity.unix_socket import local_peers
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.results import ScanResult
 from raftchaos.model.spec.application import ApplicationSpec
 from raftchaos.model.state.statuses import EXIT_CODES, Verdict
+from raftchaos.scan.results import ScanResult
 
 if TYPE_CHECKING:
     from raftchaos.scan.workflow import Scan
@@ -44,7 +42,7 @@ class ScanOptions(NamedTuple):
 def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
     """Run the service for the duration of a block that may prompt. `running_service` lists the errors."""
     from raftchaos.scan.plan import START_TIMEOUT_SECONDS
-    from raftchaos.scan.workflow import running_service
+    from raftchaos.scan.targets.http_service import running_service
 
     print_note(sanitize(f"Starting the service, and waiting for {origin}."))
     service = running_service(options.program, origin, options.start_timeout or START_TIMEOUT_SECONDS)
@@ -57,28 +55,22 @@ def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
             runner.run(resources.aclose())
 
 
-def scan_and_save(spec: ApplicationSpec, file: Path, project_files: Sequence[Path], options: ScanOptions) -> int:
-    """Scan the application in `file`, save the experiments beside it, print the result, and return the exit code.
+def scan_application(spec: ApplicationSpec, file: Path, project_files: Sequence[Path], options: ScanOptions) -> int:
+    """Scan the application in `file`, print the result, and return the exit code.
 
     Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
     """
-    from raftchaos.cli.scan_files import write_experiments
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.core.scan.settings import ScanSettings
-    from raftchaos.report.scan.summary import build_scan_report
     from raftchaos.scan.plan import ApplicationFile, ScanPlan
+    from raftchaos.scan.report.summary import with_result
+    from raftchaos.scan.settings import ScanSettings
 
-    def save_and_show(scan: Scan, result: ScanResult) -> ScanReport:
-        report = build_scan_report(result, scan.task_id)
+    def show_result(scan: Scan, result: ScanResult) -> ScanReport:
+        report = with_result(scan.report(), result)
         print_scan_notes(scan)
-        experiments = write_experiments(file.parent / "experiments", result, scan.sources)
-        commands = _commands(file, options)
-        data = {
-            "files": [str(path) for path in (*project_files, *experiments)],
-            "commands": list(filter(None, commands)) if experiments else [commands.scan],
-            "scan": report,
-        }
-        show(options.output, data, *scan_parts(report), escape(_next_steps(experiments, commands)))
+        command = scan_command(file, _scan_arguments(options))
+        data = {"files": [str(path) for path in project_files], "commands": [command], "scan": report}
+        show(options.output, data, *scan_parts(report), escape(f"\nTo scan again:\n  {command}"))
         return report
 
     plan = ScanPlan(
@@ -89,9 +81,9 @@ def scan_and_save(spec: ApplicationSpec, file: Path, project_files: Sequence[Pat
         settings=ScanSettings(timeout_seconds=options.timeout, recovery_seconds=options.timeout),
         start_timeout_seconds=options.start_timeout,
     )
-    scan, result = run_scan(plan, options.peers, save_and_show)
+    scan, result = run_scan(plan, options.peers, show_result)
     assert result is not None, "only a dry run has no result"
-    verdict = save_and_show(scan, result).verdict
+    verdict = show_result(scan, result).verdict
     return EXIT_CODES[verdict] if verdict is Verdict.INCONCLUSIVE else 0
 
 
@@ -101,53 +93,10 @@ def scan_command(application_file: Path, arguments: Sequence[str] = ()) -> str:
     return shlex.join(["raftchaos", "scan", *application_option, *arguments])
 
 
-class _Commands(NamedTuple):
-    """The command lines that are suggested after the scan."""
-
-    start_peer: str
-    """Empty if `start_service` finds or starts the peer."""
-    start_service: str
-    run_experiments: str
-    scan: str
-
-
-def _commands(file: Path, options: ScanOptions) -> _Commands:
-    peer_option = []
+def _scan_arguments(options: ScanOptions) -> list[str]:
+    arguments = []
     if click.get_current_context().get_parameter_source("peers") is click.core.ParameterSource.COMMANDLINE:
-        peer_option = ["--peer", options.peers]
-    exec_options = list(peer_option)
-    start_peer = ""
-    if not peer_option and file != DEFAULT_APPLICATION:  # `exec` finds only the peer of the default folder by itself.
-        config = file.with_name("peer.yaml")
-        settings = load_settings(config)
-        exec_options = ["--peer", settings.listen]
-        if not any(peer.address == settings.listen and not peer.is_temporary for peer in local_peers()):
-            start_peer = shlex.join(["raftchaos", "peer", "--config", str(config)])
-    scan_options = list(peer_option)
+        arguments += ["--peer", options.peers]
     for host in options.hosts:
-        exec_options += ["--allow-host", host]
-        scan_options += ["--allow-host", host]
-    return _Commands(
-        start_peer,
-        shlex.join(["raftchaos", "exec", *exec_options, "--", *options.program]),
-        shlex.join(["raftchaos", "run", str(file.parent), *peer_option]),
-        scan_command(file, [*scan_options, "--", *options.program]),
-    )
-
-
-def _next_steps(experiments: Sequence[Path], commands: _Commands) -> str:
-    lines = ["", "There is no finding, so no experiment was saved."]
-    if experiments:
-        peer_step = ["They need this peer, in a terminal of its own:", f"  {commands.start_peer}"]
-        lines = [
-            "",
-            "Each finding has an experiment, which fails until the weakness is fixed:",
-            *(f"  {file}" for file in experiments),
-            "",
-            *(peer_step if commands.start_peer else ()),
-            "To run them, start the service in a terminal of its own, and use it once:",
-            f"  {commands.start_service}",
-            "Then:",
-            f"  {commands.run_experiments}",
-        ]
-    return "\n".join([*lines, "To scan again:", f"  {commands.scan}"])
+        arguments += ["--allow-host", host]
+    return [*arguments, "--", *options.program]

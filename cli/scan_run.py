@@ -14,8 +14,8 @@ from raftchaos.cli.options import duration_seconds
 from raftchaos.cli.views.output import print_note
 
 if TYPE_CHECKING:
-    from raftchaos.model.scan.results import ScanResult
     from raftchaos.scan.plan import ScanNotice, ScanPlan
+    from raftchaos.scan.results import ScanResult
     from raftchaos.scan.workflow import Scan
 
 DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")

@@ -1,7 +1,7 @@
 """`raftchaos init`: generate the first experiments for a service, and the configuration of their peer.
 
 The experiments refer to an Application document, which holds the service's login and requests. Given the command that
-starts the service, `init` scans it and saves an experiment for each finding (`raftchaos.cli.init_scan`). The rest of
+starts the service, `init` describes the application and then scans it (`raftchaos.cli.init_scan`). The rest of
 this text is about a service that raftchaos cannot start.
 
 The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service.
@@ -164,7 +164,7 @@ def command(
 ) -> int:
     """Scan your service, and write its first experiments and the settings of their peer to DIR (default: chaos).
 
-    With the COMMAND that starts the service, it runs a scan and saves an experiment for each finding. No address has to
+    With the COMMAND that starts the service, it describes the application and runs a first scan. No address has to
     change. Without COMMAND, for a service in Docker Compose or elsewhere, it writes a proxy and four experiments for
     each dependency. In a terminal, it asks for what the options do not say.
 
@@ -181,7 +181,7 @@ def command(
     """
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_prompts import prompt_command
-    from raftchaos.cli.init_scan import ScanOptions, scan_and_save
+    from raftchaos.cli.init_scan import ScanOptions, scan_application
     from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria, parse_status
 
     options = ApplicationOptions(**application_options)
@@ -203,7 +203,7 @@ def command(
     scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, output)
     project_files = _write_scan_project(folder, options, criteria, scan_options, force=force)
     file = folder / APPLICATION_FILE_NAME
-    return scan_and_save(_parse_application(file, read_text(file)), file, project_files, scan_options)
+    return scan_application(_parse_application(file, read_text(file)), file, project_files, scan_options)
 
 
 def _write_scan_project(

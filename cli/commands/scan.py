@@ -25,13 +25,13 @@ from raftchaos.cli.scan_run import (
     start_timeout_option,
     timeout_option,
 )
-from raftchaos.cli.views.output import escape, print_note, show
+from raftchaos.cli.views.output import escape, show
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
     from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
-    from raftchaos.model.scan.results import ScanResult
     from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
+    from raftchaos.scan.results import ScanResult
     from raftchaos.scan.workflow import Scan
 
 _TRIALS: Final = ("restart", "pause", "lost-reply", "half-open", "demotion", "resets", "kill")
@@ -44,7 +44,6 @@ _REQUEST_OPTIONS: Final = (
     "openapi",
     "allow_writes",
     "timeout",
-    "experiments_folder",
     "dry_run",
 )
 _MAX_SECONDS: Final = 600.0
@@ -78,7 +77,10 @@ class _Options:
     reports: tuple[Path, ...]
     accepted: Path | None
     update_accepted: bool
-    experiments_folder: Path | None
+    checks: tuple[str, ...]
+    skipped_checks: tuple[str, ...]
+    check_files: tuple[Path, ...]
+    replay: str
     dry_run: bool
     peers: str
     output: str
@@ -153,7 +155,7 @@ class _Options:
     "--max-duration",
     type=positive_duration,
     metavar="TIME",
-    help="Stop after this time, and list the remaining trials as not reached; default 10m, or 20m with --enqueue.",
+    help="Stop after this time, and list the remaining trials as not tested; default 10m, or 20m with --enqueue.",
 )
 @click.option(
     "--report",
@@ -170,12 +172,21 @@ class _Options:
     help="Known findings, which do not fail the scan.",
 )
 @click.option("--update-accepted", is_flag=True, help="Add all findings to the file of --accepted.")
+@click.option("--check", "checks", metavar="NAME", multiple=True, help="Run only this check. Repeatable.")
+@click.option("--skip-check", "skipped_checks", metavar="NAME", multiple=True, help="Leave out a check. Repeatable.")
 @click.option(
-    "--save-experiments",
-    "experiments_folder",
-    type=click.Path(file_okay=False, path_type=Path),
-    metavar="DIR",
-    help="Write an experiment that reproduces each finding.",
+    "--check-file",
+    "check_files",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    multiple=True,
+    help="Add the check that this Python file defines. Repeatable.",
+)
+@click.option(
+    "--replay",
+    default="",
+    metavar="ID",
+    help="Run only the trial of this finding. Exits with 1 until it is fixed, and with 4 if its call is gone.",
 )
 @click.option("--dry-run", is_flag=True, help="Only show the requests and the targets. Sends no request that writes.")
 @client_options
@@ -211,16 +222,15 @@ def command(**values: Any) -> int:
         check_report(file)
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
-    scan, result = run_scan(plan, options.peers, functools.partial(_show_result, options=options, accepted=accepted))
+    scan, result = run_scan(plan, options.peers, functools.partial(_show_result, options=options))
     if result is None:
         _show_dry_run(scan, options.output)
         return 0
-    if options.update_accepted and options.accepted is not None:
-        from raftchaos.cli.scan_files import read_accepted, write_accepted
+    if options.update_accepted and options.accepted is not None and not options.replay:
+        from raftchaos.cli.scan_files import write_accepted
 
         write_accepted(options.accepted, result, accepted)
-        accepted = read_accepted(options.accepted)
-    return EXIT_CODES[_show_result(scan, result, options, accepted).verdict]
+    return EXIT_CODES[_show_result(scan, result, options).verdict]
 
 
 def _refuse_unrelated_options(options: _Options) -> None:
@@ -238,9 +248,9 @@ def _refuse_unrelated_options(options: _Options) -> None:
 
 
 def _worker_plan(options: _Options) -> WorkerPlan | None:
-    from raftchaos.core.scan.settings import WorkerSettings
     from raftchaos.model.probes.base import is_url
     from raftchaos.scan.plan import WorkerPlan
+    from raftchaos.scan.settings import WorkerSettings
 
     if options.enqueue is None:
         return None
@@ -275,6 +285,8 @@ def _split_command(option: str, text: str) -> tuple[str, ...]:
 
 
 def _read_accepted(options: _Options) -> Sequence[AcceptedFinding]:
+    if options.replay:  # It must fail until the finding is fixed, even if that is accepted.
+        return ()
     if options.accepted is None:
         if options.update_accepted:
             raise UsageError("--update-accepted needs the file", hint="add --accepted chaos/accepted.yaml")
@@ -288,11 +300,12 @@ def _read_accepted(options: _Options) -> Sequence[AcceptedFinding]:
 
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
     from raftchaos.cli.local_peer import project_secret_dir
-    from raftchaos.core.scan.settings import ScanSettings
     from raftchaos.model.probes.base import is_url
     from raftchaos.onboarding.recorded import parse_header
     from raftchaos.scan.plan import ScanPlan
-    from raftchaos.scan.sources import parse_url_options
+    from raftchaos.scan.registry import load_check_file
+    from raftchaos.scan.settings import ScanSettings
+    from raftchaos.scan.workloads.http.sources import parse_url_options
 
     if options.program and is_url(options.program[0]):
         raise UsageError("found a URL in the place of the command", hint="put --url before it")
@@ -307,7 +320,6 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
     openapi: Path | str | None = options.openapi
     if options.openapi is not None and not is_url(options.openapi):
         openapi = Path(options.openapi)
-    accepted_fingerprints = {entry.fingerprint for entry in accepted}
     plan = ScanPlan(
         requests=tuple(parse_url_options(options.urls, headers)),
         application=application,
@@ -324,7 +336,12 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
             timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=budget_seconds
         ),
         start_timeout_seconds=options.start_timeout,
-        is_accepted=lambda fingerprint: options.update_accepted or fingerprint in accepted_fingerprints,
+        extra_checks=tuple(map(load_check_file, options.check_files)),
+        only_checks=options.checks,
+        skipped_checks=options.skipped_checks,
+        replay=options.replay,
+        accepted=accepted,
+        accepts_all=options.update_accepted and not options.replay,
         is_dry_run=options.dry_run,
     )
     if not plan.has_requests and not plan.command:
@@ -352,46 +369,43 @@ def _read_application(options: _Options) -> ApplicationFile | None:
     return ApplicationFile(applications[0].spec, file, is_default)
 
 
-def _show_result(scan: Scan, result: ScanResult, options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanReport:
+def _show_result(scan: Scan, result: ScanResult, options: _Options) -> ScanReport:
     """Print the result, write the files that the user asked for, and return the report."""
     from raftchaos.cli.files import write_reports
+    from raftchaos.cli.scan_replay import replay_arguments
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.report.scan.summary import build_scan_report
+    from raftchaos.scan.report.summary import with_result
 
-    report = build_scan_report(result, scan.task_id, accepted)
+    report = with_result(scan.report(), result)
     print_scan_notes(scan)
     try:
-        show(options.output, report, *scan_parts(report))
+        show(options.output, report, *scan_parts(report, replay_arguments(click.get_current_context())))
     finally:  # The files are written even if standard output is closed.
         for file in options.reports:
             write_reports([report], file)
-        if options.experiments_folder is not None:
-            from raftchaos.cli.scan_files import write_experiments
-
-            for file in write_experiments(options.experiments_folder, result, scan.sources):
-                print_note(f"wrote {file}")
     return report
 
 
 def _show_dry_run(scan: Scan, output: str) -> None:
-    from raftchaos.report.scan.coverage import describe_destinations, describe_not_reached
+    from raftchaos.scan.report.coverage import describe_destinations, explain_gap
 
-    skipped = scan.skipped_requests()
+    skipped = scan.skipped_requests
     sections = {
-        "Requests": list(scan.sources),
+        "Requests": scan.request_names,
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()],
         "Not touched": list(describe_destinations(scan.untouched())),
-        "Requests that would not be sent": [part.request for part in skipped.not_reached if part.request],
-        "Not reached": list(describe_not_reached(skipped)),
+        "Requests that would not be sent": [
+            f"{entry.request}: {explain_gap(entry.reason, entry.request, scan.failing_requests)}." for entry in skipped
+        ],
     }
     lines = []
     for title, entries in sections.items():
         if entries:
             lines += [f"[bold]{title}[/]", *(f"  {escape(entry)}" for entry in entries)]
     data = {
-        "requests": list(scan.sources),
+        "requests": scan.request_names,
         "targets": scan.addresses(),
         "untouched": scan.untouched(),
-        "notReached": skipped.not_reached,
+        "notTested": skipped,
     }
     show(output, data, *lines)

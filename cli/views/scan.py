@@ -6,6 +6,7 @@ A *scan* injects faults at each call that a service makes to its *dependencies*,
 
 from __future__ import annotations
 
+import shlex
 import sys
 import textwrap
 import time
@@ -15,19 +16,19 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, output_width, print_note, raw_stream, sanitize
 from raftchaos.cli.views.progress import progress_bar
-from raftchaos.model.scan import progress
-from raftchaos.model.scan.results import Need, Severity
-from raftchaos.report.scan.coverage import describe_destinations
-from raftchaos.report.scan.findings import check_label, finding_title
-from raftchaos.report.scan.summary import acceptance_notes, new_findings
-from raftchaos.report.scan.workers import trial_label
+from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
 from raftchaos.report.text import count_of
+from raftchaos.scan import progress
+from raftchaos.scan.report.coverage import describe_destinations
+from raftchaos.scan.report.wording import site_label
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from raftchaos.model.api.scan_report import DependencyMatrix, ScanReport, TrialTable
-    from raftchaos.model.scan.results import Dependency, UntouchedDestination
+    from raftchaos.model.untouched import UntouchedDestination
+    from raftchaos.scan.results import Dependency
 
 TEXT_WIDTH: Final = 80
 PROGRESS_LINE_INTERVAL_SECONDS: Final = 10
@@ -38,7 +39,14 @@ _MAX_LISTED_DESTINATIONS: Final = 8
 """More untouched destinations would push the findings off the screen. The report files list all of them."""
 _COLUMN_GAP: Final = "   "
 _SEVERITY_STYLES: Final = {Severity.HIGH: "red", Severity.MEDIUM: "yellow", Severity.LOW: "cyan"}
-_NEED_STYLES: Final = {Need.REQUIRED: "bold", Need.OPTIONAL: "green", Need.UNUSED: "dim", Need.NOT_TRIED: "yellow"}
+_NEED_STYLES: Final = {
+    Need.REQUIRED: "bold",
+    Need.OPTIONAL: "green",
+    Need.UNUSED: "dim",
+    Need.DEGRADED: "yellow",
+    Need.FALLBACK: "cyan",
+    Need.UNKNOWN: "yellow",
+}
 
 AddressSource = Callable[[], Mapping[str, str]]
 """A function that returns the address of each dependency, by the dependency's name."""
@@ -70,17 +78,13 @@ class ScanDisplay:
             case progress.WorkerMeasured(dependencies, jobs_per_second, backlog):
                 self.print_line(f"The worker does {jobs_per_second:.1f} jobs per second.")
                 self._print_targets(f"Scanning it with backlogs of {count_of(backlog, 'job')}.", dependencies)
-            case progress.WorkerTrialStarted(trial, finished_trials, planned_trials):
-                self._fraction = finished_trials / planned_trials
-                self._activity = f"Trying {trial_label(trial)}"
-                self._print_status()
             case progress.TrialStarted():
                 self._fraction = event.finished_trials / max(event.planned_trials, 1)
-                check = check_label(event.check) if event.check else "outage"
-                self._activity = f"Checking {check}: {event.request} at {event.dependency}"
+                checks = ", ".join(map(check_label, event.checks))
+                self._activity = f"Trying {site_label(event.site)}: {checks or 'outage'}"
                 self._print_status()
             case progress.FindingConfirmed(finding):
-                self.print_line(_one_line(f"Found: {finding_title(finding)}"))
+                self.print_line(_one_line(f"Found: {finding.description.title}"))
             case progress.ServiceRestarting():
                 self.print_line("Restarting the service.")
             case _:
@@ -138,8 +142,12 @@ def scan_display(addresses: AddressSource = dict, untouched: UntouchedSource = t
         yield display
 
 
-def scan_parts(report: ScanReport) -> list[RenderableType]:
-    """Return the lines of a scan's report. The verdict comes last, where it stays on the screen."""
+def scan_parts(report: ScanReport, replay_arguments: Sequence[str] | None = None) -> list[RenderableType]:
+    """Return the lines of a scan's report. The verdict comes last, where it stays on the screen.
+
+    Args:
+        replay_arguments: The arguments of the scan, if they are known and may be printed.
+    """
     lines = []
     for number, finding in enumerate(new_findings(report), start=1):
         label = f"{number}. "
@@ -148,11 +156,16 @@ def scan_parts(report: ScanReport) -> list[RenderableType]:
         lines += ["", f"{label}[bold]{escape(_one_line(finding.title))}[/] ({severity})"]
         lines += map(escape, _wrap(finding.text, indent, indent))
         lines += map(escape, _wrap(f"Fix: {finding.fix}", indent, indent))
+        if replay_arguments is None:
+            lines += map(escape, _wrap(f"Replay: {replay_advice(finding)}", indent, indent))
+        else:  # A command is not wrapped, so that it can be copied.
+            command = shlex.join(["raftchaos", "scan", f"--replay={finding.replay}", *replay_arguments])
+            lines.append(escape(_one_line(f"{indent}Replay: {command}")))
     lines += _matrix_lines(report.matrix)
     if report.trials is not None:
         lines += _trial_lines(report.trials)
     lines += _list_lines("Accepted findings", acceptance_notes(report))
-    lines += _list_lines("Not reached", report.not_reached)
+    lines += _list_lines("Not tested", report.not_tested)
     lines += _list_lines("Not touched", _shortened(report.untouched))
     verdict_label = f"Scan {report.verdict}: "
     first_line, *other_lines = _wrap(report.summary, verdict_label, "")

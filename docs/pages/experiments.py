@@ -434,9 +434,7 @@ spec:
         "Claims about a proxy compare with a baseline, so the first fault waits for at least 20 requests "
         "in 5 s. The request rate must be constant, as that of a `load` is. A circuit breaker counts as open once no "
         "request has arrived for the time that five requests took in the baseline, and for at least 3 s. Requests "
-        "cannot be counted while a proxy refuses connections.\n\n"
-        "`attemptsPerRequestBelow` and `writesPerRequestBelow` attribute everything that the faults affected to the "
-        "probe's requests. Select one `call` in the fault, and send no other requests that make it.",
+        "cannot be counted while a proxy refuses connections.",
         Assertion,
         """\
 apiVersion: raftchaos.io/v1

@@ -29,13 +29,13 @@ from raftchaos.core.ports.proxy_spec import encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand, ScanReply
 from raftchaos.errors import Forbidden, NotFound, RaftchaosError, Refused, ScanEndCause, ScanEnded, UsageError
 from raftchaos.hints import InspectWith
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeAnswer
 from raftchaos.model.reasons.execution import DeadlinePassed
 from raftchaos.model.reasons.explanation import Explanation
 from raftchaos.model.reasons.scan import ScanClientLost, ScanDisturbed, ScanObstacle, ScanTraceLost
 from raftchaos.model.reasons.sentences import describe_explanation
 from raftchaos.model.scan.trials import TrialFault
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.runs import Run, RunStatus
 from raftchaos.model.state.statuses import TaskStatus
 from raftchaos.model.state.tasks import Task
@@ -81,7 +81,7 @@ class ScanRelay:
         *,
         is_halted: Callable[[], bool],
         mitm_proxies: Callable[[], Collection[str]],
-        keep_result: Callable[[str, StoredScan], None],
+        keep_result: Callable[[str, ScanReport], None],
     ) -> None:
         """Create the relay.
 
@@ -129,7 +129,7 @@ class ScanRelay:
         await self._authorize(task_id)
         await self._send(task_id)
 
-    async def finish(self, task_id: str, scan: StoredScan) -> None:
+    async def finish(self, task_id: str, scan: ScanReport) -> None:
         await self._authorize(task_id)
         await self._send(task_id)  # A result is accepted only if the scan is still intact in the proxy process.
         self._keep_result(task_id, scan)

@@ -18,7 +18,7 @@ from raftchaos.capture.addresses import MAX_SOCKADDR_BYTES, decode_sockaddr, enc
 from raftchaos.capture.listeners import Listener, ListenerTable, refuses_at_once
 from raftchaos.capture.messages import PassedUntouched, Route, RouteAnswer, RouteQuery
 from raftchaos.capture.notifications import ConnectCall, Notifications
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from raftchaos.network.address import UNIX_PREFIX
 
 _QUERY_TIMEOUT_SECONDS: Final = 8.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.capture.unavailable import UnavailableReason
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from raftchaos.records.record import Record
 
 MAX_MESSAGE_BYTES: Final = 8 * 1024 * 1024

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Final
 
-from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, UntouchedReason
+from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedReason
 from raftchaos.network.address import format_address, is_loopback
 from raftchaos.network.well_known_services import SERVICES_BY_PORT, service_for_server
 

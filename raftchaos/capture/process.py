@@ -31,7 +31,7 @@ from raftchaos.capture.messages import (
 )
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.errors import HostEnvironmentError, UsageError
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from raftchaos.records.frames import encode_frame, frame_receiver
 from raftchaos.subprocesses import spawn
 

@@ -29,8 +29,7 @@ from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.errors import Forbidden, RaftchaosError, Refused, Unreachable
 from raftchaos.model.api.faults import ProxyView
 from raftchaos.model.api.temporary_proxies import DatabaseProtocol
-from raftchaos.model.scan.results import UntouchedDestination
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedDestination, UntouchedReason
 from raftchaos.network.address import (
     HTTPS_PREFIX,
     format_address,

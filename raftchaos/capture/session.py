@@ -13,7 +13,7 @@ from raftchaos.capture.notifications import check_support
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.router import CapturedDependency, CaptureEvent, Router
 from raftchaos.client import Client
-from raftchaos.model.scan.results import UntouchedDestination
+from raftchaos.model.untouched import UntouchedDestination
 
 
 class Capture:

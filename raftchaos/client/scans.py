@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final, Self, TypeVar
 
 from raftchaos import limits
@@ -13,11 +13,10 @@ from raftchaos.client.base import ClientBase, path_segment
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, Transport
 from raftchaos.errors import ProxyUnavailable, RaftchaosError, ScanEndCause, ScanEnded, UsageError
 from raftchaos.model.api.base import ApiRequestBody, ApiResponse
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeAnswer, ExchangeBody, FinishScanBody, RenewalAnswer, ScanBody
 from raftchaos.model.api.tasks import CancelBody, TaskView
-from raftchaos.model.scan.results import ScanResult
 from raftchaos.model.scan.trials import Trace, TrialFault, merge_traces
-from raftchaos.model.scan.verdict import StoredScan
 
 _RENEWAL_INTERVAL_SECONDS: Final = limits.SCAN_LEASE / 10
 """Several renewals in a row may be late on a busy machine without ending the scan."""
@@ -95,22 +94,18 @@ class ScanSession(ClientBase):
             self._undelivered_traces.clear()
             return trace
 
-    async def finish(self, result: ScanResult, accepted: Collection[str] = ()) -> TaskView:
-        """Store the result, revert all faults, and return the task with its verdict.
+    async def finish(self, report: ScanReport) -> TaskView:
+        """Store the report, revert all faults, and return the task with its verdict.
 
-        If the scan was interrupted, the result is not stored, and `end_error` says why. The returned task is then
+        If the scan was interrupted, the report is not stored, and `end_error` says why. The returned task is then
         inconclusive, or has no verdict yet.
 
-        Args:
-            accepted: The fingerprints of the findings that must not fail the scan.
-
         Raises:
-            TooLarge: The result exceeds `limits.MAX_SCAN_RESULT_BYTES`.
+            TooLarge: The report exceeds `limits.MAX_SCAN_RESULT_BYTES`.
             Unreachable: The peer does not respond.
         """
-        accepted_findings = tuple(finding.fingerprint for finding in result.findings if finding.fingerprint in accepted)
         try:
-            task = await self._call("finish", TaskView, FinishScanBody(StoredScan(result, accepted_findings)))
+            task = await self._call("finish", TaskView, FinishScanBody(report))
         except ScanEnded:
             return await self._get(f"/tasks/{path_segment(self.task_id)}", TaskView, peer=self._peer)
         self._has_ended = True

@@ -153,7 +153,7 @@ class Demonstration:
             for release_description, view, expected in expected_verdicts
             if view.verdict != expected
         ]
-        if scan is not None and {finding.check for finding in scan.result.findings} != PLANTED_WEAKNESSES:
+        if scan is not None and {finding.check for finding in scan.findings} != PLANTED_WEAKNESSES:
             problems.append("the scan did not find exactly the two weaknesses of the orders service")
         if failover.fault_off_seconds is None:
             problems.append(f"the fault of {failover.killed} stayed active after it was killed")

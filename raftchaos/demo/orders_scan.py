@@ -7,17 +7,15 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos.client import Client
-from raftchaos.core.scan.settings import ScanSettings
 from raftchaos.demo.processes import SHOP_COMMAND
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.results import CheckName
-from raftchaos.report.scan.summary import build_scan_report
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
-from raftchaos.scan.sources import parse_url_options
+from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.workflow import Scan
+from raftchaos.scan.workloads.http.sources import parse_url_options
 from raftchaos.subprocesses.ports import free_port
 
-PLANTED_WEAKNESSES: Final = frozenset({CheckName.TIMEOUT, CheckName.DUPLICATE_WRITE})
+PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write"})
 """The checks that the orders service fails."""
 _TIMEOUT_SECONDS: Final = 3.0
 """How long a request may wait for the payments service. The usual 10 s would only make the demo longer."""
@@ -50,7 +48,7 @@ async def scan_orders(peer: str, payments_address: str, on_message: Callable[[st
         if scan.log_file is not None:
             scan.log_file.unlink()
     assert result is not None, "this is no dry run"
-    return build_scan_report(result, scan.task_id)
+    return scan.report()
 
 
 class _NoCaptureError(Exception):

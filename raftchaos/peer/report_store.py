@@ -49,7 +49,7 @@ from raftchaos.core.stats.traffic_bucket import (
 )
 from raftchaos.errors import RaftchaosError
 from raftchaos.http_server.fair_queue import WORKER_THREAD_BUDGET
-from raftchaos.model.scan.verdict import StoredScan
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.state.events import Event, EventType
 from raftchaos.model.state.runs import RunId, RunStatus
 from raftchaos.model.state.statuses import FINAL_TASK_STATUSES
@@ -78,7 +78,7 @@ class _TaskObservations(NamedTuple):
     operations: tuple[RecordedOperation, ...]
     proxy_calls: tuple[RecordedOperation, ...]
     listen_addresses: Mapping[str, str]
-    scan: StoredScan | None
+    scan: ScanReport | None
 
 
 def _copy_seconds(seconds_by_selector: TrafficBySelector) -> TrafficBySelector:
@@ -147,7 +147,7 @@ class ReportStore:
         # The tasks that existed when the latest bucket arrived.
         self._previous_tasks: frozenset[str] = frozenset()
         self._targets: dict[str, TargetsByRun] = {}  # By task.
-        self._scans: dict[str, StoredScan] = {}  # By task.
+        self._scans: dict[str, ScanReport] = {}  # By task.
         self._pending_writes: deque[_TaskObservations] = deque()
         self._wake = asyncio.Event()
         self._lock = threading.Lock()  # Allows one writer at a time.
@@ -202,7 +202,7 @@ class ReportStore:
             seconds = self._load_seconds.setdefault(task, {}).setdefault(selector, deque(maxlen=MAX_RECORDED_SECONDS))
             seconds.append(TrafficSecond.from_bucket(started_ms, bucket, selector))
 
-    def keep_scan(self, task: str, scan: StoredScan) -> None:
+    def keep_scan(self, task: str, scan: ScanReport) -> None:
         """Keep the result of an unfinished scan. It enters the task's record if the cluster accepts its summary."""
         self._scans[task] = scan
         self._scans = {

@@ -21,8 +21,6 @@ _ADVICE_BY_FAILED_CLAIM: Final = {
     AssertionKind.HOLDS: "Check the service's logs for the times when the probe failed.",
     AssertionKind.DETECTS: "Add an alert for this fault, or make it fire sooner.",
     AssertionKind.RECOVERS: "Check what delays the recovery of the service: timeouts, backoff, or dead connections.",
-    AssertionKind.ATTEMPTS: fixes.limit_retries(),
-    AssertionKind.WRITES: fixes.make_writes_idempotent(),
     AssertionKind.AMPLIFICATION: fixes.limit_retries(),
     AssertionKind.BREAKER: "Add a circuit breaker, so that clients pause when most of their requests fail.",
     AssertionKind.LEDGER: "Confirm a write only when a replica has it, and give each write an idempotency key.",

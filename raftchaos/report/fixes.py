@@ -73,8 +73,3 @@ def make_fewer_calls(names: str, unit: str) -> str:
 def limit_retries() -> str:
     """Return the fix for a retry storm."""
     return "Limit retries: use few, with exponential backoff, at only one level of the call chain."
-
-
-def make_writes_idempotent() -> str:
-    """Return the fix for a write that takes effect twice."""
-    return "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless."

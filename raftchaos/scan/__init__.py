@@ -1,24 +1,90 @@
-"""The part of a scan that acts: it sends requests, switches faults, and records what happens.
+"""The scan, which finds the weaknesses of a service by injecting a fault at each call that it makes.
 
-It runs in the client's process, which owns the user's command and credentials. `raftchaos.core.scan` decides which
-trials to run and what they mean.
+    target --calls--> proxies --> dependencies
+      ^                  ^
+      | work             | faults
+    workload ------> procedures --> history --> checks --> coverage --> report
 
-Callers use `workflow.Scan`, which carries out a `plan` from the start of the command to the result:
+| concept   | what it is                                                             | where         |
+|-----------|------------------------------------------------------------------------|---------------|
+| target    | The program under test, which the scan starts, watches and stops.      | `targets`     |
+| workload  | Its work: HTTP requests, a test command, or jobs.                      | `workloads`   |
+| trial     | Some of that work under chosen faults.                                 | `planning`    |
+| procedure | A way to carry out a trial, such as holding a call.                    | `procedures`  |
+| history   | What happened in one trial.                                            | `history`     |
+| check     | A kind of weakness. It plans trials, judges histories, and words both. | `checks`      |
+| case      | One check at one call of one request. Each ends with a status.         | `coverage`    |
 
-- `sources` and `openapi` declare HTTP requests, and `http_requests` sends them.
-- `command` runs the service or the test command, and `readiness` waits for the service.
-- `targets` selects and names the proxies that may get faults.
+Start reading at `engine`, the loop that connects them, and at `checks.wrong_status`. `workflow.Scan` surrounds the
+engine with the start of the target and a task on the peer. `DESIGN.md` gives the reasons for the design.
 
-The runner works with any kind of request:
-
-- `ports` defines the requests and the service as the runner sees them.
-- `runner` has the main loop, `Scanner`, which also reproduces weaknesses. It begins with `learner`.
-- `trial_runner` carries out one trial, and `held_calls` several that overlap.
-- `health` waits for the service to recover between trials, and restarts it.
-- `tracer` switches faults and collects calls, and `sends` keeps track of the requests in flight.
-
-A worker has a runner of its own, which shares `tracer` and the time limit in `budget`:
-
-- `worker_runner` has the main loop, and `worker_trial_runner` carries out one trial.
-- `worker_process` starts and measures the worker, and waits for its jobs, which `worker_jobs` enqueues and counts.
+The names in `__all__` are public: `Scan` runs a scan, and the others serve to write a check.
 """
+
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from raftchaos.model.api.scan_report import Severity
+    from raftchaos.scan.cases import NotApplicable, NotTested
+    from raftchaos.scan.check import Check, Evidence, JobCheck, Judgment, Plan, Weakness
+    from raftchaos.scan.history.requests import History
+    from raftchaos.scan.plan import ScanPlan
+    from raftchaos.scan.planning import faults
+    from raftchaos.scan.planning.knowledge import Knowledge
+    from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+    from raftchaos.scan.results import Dependency, Description, Finding
+    from raftchaos.scan.workflow import Scan
+    from raftchaos.scan.workloads.http.sources import parse_url_options
+
+__all__ = [
+    "Check",
+    "Dependency",
+    "Description",
+    "DistinctCall",
+    "Evidence",
+    "Finding",
+    "History",
+    "JobCheck",
+    "Judgment",
+    "Knowledge",
+    "NotApplicable",
+    "NotTested",
+    "Plan",
+    "RequestProfile",
+    "Scan",
+    "ScanPlan",
+    "Severity",
+    "Weakness",
+    "faults",
+    "parse_url_options",
+]
+
+_LAZY_IMPORTS = {
+    "Check": "raftchaos.scan.check",
+    "Dependency": "raftchaos.scan.results",
+    "Description": "raftchaos.scan.results",
+    "DistinctCall": "raftchaos.scan.planning.learning",
+    "Evidence": "raftchaos.scan.check",
+    "Finding": "raftchaos.scan.results",
+    "History": "raftchaos.scan.history.requests",
+    "JobCheck": "raftchaos.scan.check",
+    "Judgment": "raftchaos.scan.check",
+    "Knowledge": "raftchaos.scan.planning.knowledge",
+    "NotApplicable": "raftchaos.scan.cases",
+    "NotTested": "raftchaos.scan.cases",
+    "Plan": "raftchaos.scan.check",
+    "RequestProfile": "raftchaos.scan.planning.learning",
+    "Scan": "raftchaos.scan.workflow",
+    "ScanPlan": "raftchaos.scan.plan",
+    "Severity": "raftchaos.model.api.scan_report",
+    "Weakness": "raftchaos.scan.check",
+    "faults": "raftchaos.scan.planning",
+    "parse_url_options": "raftchaos.scan.workloads.http.sources",
+}
+
+
+def __getattr__(name: str) -> Any:
+    """Import a public name on first use, so that a check does not load the code that performs I/O."""
+    if name in _LAZY_IMPORTS:
+        return getattr(__import__(_LAZY_IMPORTS[name], fromlist=[name]), name)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

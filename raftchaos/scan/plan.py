@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from pathlib import Path
 from typing import Final
 
-from raftchaos.core.scan.settings import ScanSettings, WorkerSettings
 from raftchaos.errors import ErrorSpec, RaftchaosError
+from raftchaos.model.api.scan_report import AcceptedFinding
 from raftchaos.model.spec.application import ApplicationSpec
-from raftchaos.scan.sources import DeclaredRequest
+from raftchaos.scan.check import BaseCheck
+from raftchaos.scan.settings import ScanSettings, WorkerSettings
+from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
 START_TIMEOUT_SECONDS: Final = 60.0
 """The default time for a command to start its service. It suffices for a JVM that also migrates its database."""
@@ -70,8 +72,17 @@ class ScanPlan:
     """The configured proxies that may get faults. If there are none, all may."""
     settings: ScanSettings = field(default_factory=ScanSettings)
     start_timeout_seconds: float | None = None
-    is_accepted: Callable[[str], bool] = lambda _: False
-    """Says whether the finding with a fingerprint is known, and must therefore not fail the scan's task."""
+    extra_checks: tuple[BaseCheck, ...] = ()
+    """Checks in addition to the built-in and the installed ones."""
+    only_checks: tuple[str, ...] = ()
+    """The names of the checks to run. If there are none, all run."""
+    skipped_checks: tuple[str, ...] = ()
+    replay: str = ""
+    """The `replay` of a finding, whose trial is then the only one."""
+    accepted: Sequence[AcceptedFinding] = ()
+    """The known findings, which do not fail the scan."""
+    accepts_all: bool = False
+    """Whether all other findings are accepted too."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
 

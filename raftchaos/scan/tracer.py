@@ -1,4 +1,4 @@
-"""The runner's view of the proxies: the faults that are active, and the calls that the proxies have seen."""
+"""A scan's view of the proxies: the faults that are active, and the calls that the proxies have seen."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.core.ports.scan import ScanSession
-from raftchaos.model.scan.calls import Call, CallProtocol, ProxyClient
+from raftchaos.model.calls import Call, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.system.clock import SystemClock
 

@@ -7,10 +7,8 @@ The steps are:
 
 1. Start the scan's task on the peer. It injects nothing yet, but the proxies see each connection from its beginning.
 2. Start the command, wait until the service responds, and send each request once (`readiness`).
-3. Let the `runner` learn the calls and run the trials.
-4. Store the result in the task, and stop the command.
-
-For a worker, `worker_runner` carries out the steps 2 and 3.
+3. Let the `engine` learn the calls and run the trials.
+4. Store the report in the task, and stop the command.
 """
 
 from __future__ import annotations
@@ -19,24 +17,23 @@ import asyncio
 import contextlib
 import dataclasses
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from raftchaos.client import Client
 from raftchaos.client.scans import ScanSession
 from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
 from raftchaos.model.http_requests import split_origin
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
-from raftchaos.model.scan.progress import ScanEvent
-from raftchaos.model.scan.results import NotReached, NotReachedReason, ScannedRequest, ScanResult, UntouchedDestination
-from raftchaos.model.scan.untouched import OVERRIDABLE_REASONS, describe_untouched
-from raftchaos.report.scan.experiments import ApplicationSource, CommandSource, RequestSource, UrlSource
-from raftchaos.scan import openapi, readiness
-from raftchaos.scan.command import CommandRequest, LoggedCommand, ScannedCommand, describe_exit
-from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
+from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check, JobCheck
+from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.plan import (
     ApplicationIgnored,
     RequestStillFails,
@@ -45,15 +42,36 @@ from raftchaos.scan.plan import (
     ScanPlan,
     StartProblem,
     StillWaitingForService,
-    WorkerPlan,
 )
-from raftchaos.scan.ports import ScanRequest, ServiceProcess
-from raftchaos.scan.runner import Scanner
-from raftchaos.scan.sources import DeclaredRequest, application_requests, with_unique_names, without_duplicates
-from raftchaos.scan.targets import Targets, TargetSession, select_proxies
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.progress import ScanEvent
+from raftchaos.scan.registry import select_checks
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.report.wording import describe_exit
+from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.http_service import (
+    RestartableService,
+    already_running_error,
+    exited_error,
+    silent_command_error,
+)
+from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.tracer import now
-from raftchaos.scan.worker_jobs import create_job_tracker
-from raftchaos.scan.worker_runner import WorkerScanner
+from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.command import CommandRequest
+from raftchaos.scan.workloads.http import openapi, readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
+from raftchaos.scan.workloads.http.sources import (
+    DeclaredRequest,
+    application_requests,
+    with_unique_names,
+    without_duplicates,
+)
+from raftchaos.scan.workloads.jobs import JobWorkload
+from raftchaos.scan.workloads.producer import create_job_tracker
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -63,38 +81,11 @@ _MAX_LISTED: Final = 5
 """The number of requests or destinations that an error message lists."""
 
 
-class _Subject(NamedTuple):
-    """The requests and the service that the runner scans."""
-
-    requests: Sequence[ScanRequest]
-    service: ServiceProcess | None = None
-
-
-class _RestartableService:
-    """The `ServiceProcess` for a command that starts an HTTP service."""
-
-    def __init__(self, command: ScannedCommand, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
-        self._command = command
-        self._requests = requests
-        self._start_timeout = start_timeout
-
-    def exit_code(self) -> int | None:
-        return self._command.exit_code()
-
-    async def restart(self) -> None:
-        """Start the service again, and wait until it listens. If it never does, the runner's requests show that."""
-        origins = {request.declared.origin for request in self._requests}
-        deadline = time.monotonic() + self._start_timeout
-        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(origins, deadline))
-        for request in self._requests:
-            request.session.may_have_expired = True
-
-
 class Scan:
     """A single scan. Its attributes stay available after `run` has ended, even if it was canceled."""
 
     def __init__(self, plan: ScanPlan) -> None:
-        """Check the plan's requests. Raises `UsageError`."""
+        """Check the plan's requests, and load its checks. Raises `UsageError`."""
         self.result: ScanResult | None = None
         """The result. After a cancellation it has the findings so far, or is None if no trial had been planned."""
         self.task_id = ""
@@ -102,18 +93,26 @@ class Scan:
         """The reason why the task has no result, such as a halt. `result` is available all the same."""
         self.jobs_error: RaftchaosError | None = None
         """The failure of a worker's producer, or of its source of completions, that has ended the scan early."""
-        self.sources: dict[str, RequestSource] = {}
-        """The origin of each request by its name, for the experiments that reproduce findings."""
+        self.request_names: list[str] = []
+        """The names of the requests that work without faults."""
         self.log_file: Path | None = None
         """The file with the output of the service. It is kept only if there are findings."""
         self._plan = plan
+        self._replay = Replay.parse(plan.replay) if plan.replay else None
+        check_kind = Check if plan.worker is None else JobCheck
+        self._selection = select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
+        if self._replay and not any(check.name == self._replay.check for check in self._selection.checks):
+            raise UsageError(
+                f"the replay needs the check {self._replay.check}, which this scan does not run",
+                hint="pass the same options as in the scan that reported the finding",
+            )
         self._created_at = now()
         self._application = None if plan.application is None else plan.application.spec
         own_requests = application_requests(self._application) if self._application else []
         self._declared = without_duplicates([*own_requests, *plan.requests])
-        self._not_reached: list[NotReached] = []
-        self._failing_requests: list[ScannedRequest] = []
-        self._targets = Targets((), (), None)
+        self.skipped_requests: list[SkippedRequest] = []
+        self.failing_requests: list[ScannedRequest] = []
+        self._proxies = DependencyProxies((), (), None)
         self._on_notice: Callable[[ScanNotice], None] = lambda _: None
         self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._origins = self._find_origins()
@@ -121,15 +120,11 @@ class Scan:
 
     def addresses(self) -> dict[str, str]:
         """Return the address of each dependency that may get faults, by its name."""
-        return {target.name: target.address for target in self._targets.current()}
+        return {proxy.name: proxy.address for proxy in self._proxies.current()}
 
     def untouched(self) -> tuple[UntouchedDestination, ...]:
         """Return the destinations whose connections have passed without a proxy so far."""
-        return self._targets.untouched()
-
-    def skipped_requests(self) -> ScanResult:
-        """Return a result that lists only the requests that were left out before the first trial."""
-        return ScanResult(requests=tuple(self._failing_requests), not_reached=tuple(self._not_reached))
+        return self._proxies.untouched()
 
     def _find_origins(self) -> list[str]:
         """Return the origins of all requests. Those from an OpenAPI document go to the first one."""
@@ -171,7 +166,7 @@ class Scan:
             if plan.command:
                 command = await stack.enter_async_context(ScannedCommand(client, plan, on_notice))
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
-            self._targets = Targets(configured, selected, command)
+            self._proxies = DependencyProxies(configured, selected, command)
             if plan.is_dry_run:
                 await self._prepare(command)
                 return None
@@ -182,47 +177,57 @@ class Scan:
             )
             await stack.enter_async_context(session)
             self.task_id = session.task_id
-            if plan.worker is not None:
+            named_session = NamedSession(session, self._proxies, self._created_at)
+            if plan.worker is None:
+                service = self._select_requests(await self._prepare(command))
+                settings = dataclasses.replace(plan.settings, startup_seconds=plan.start_timeout)
+                result = await self._run_engine(
+                    session, RequestWorkload(named_session, service, settings, on_event), on_event
+                )
+                keeps_log = service.target is not None and bool(result.findings)
+            else:
                 assert command is not None, "a worker has a command"
-                return await self._scan_worker(session, command, plan.worker, on_event)
-            return await self._scan_requests(session, command, on_event)
+                jobs = await stack.enter_async_context(create_job_tracker(plan.worker, command))
+                workload = JobWorkload(named_session, command, jobs, plan, on_event)
+                await workload.prepare()
+                if not workload.has_seen_calls:
+                    raise self._no_dependency_error(command)
+                result = await self._run_engine(session, workload, on_event)
+                self.jobs_error = workload.error
+                keeps_log = bool(result.findings) or result.stopped_by is not None
+            if command is not None and keeps_log:
+                self.log_file = command.keep_log()
+            return result
 
-    async def _scan_requests(
-        self, session: ScanSession, command: ScannedCommand | None, on_event: Callable[[ScanEvent], None]
-    ) -> ScanResult:
-        subject = await self._prepare(command)
-        target_session = TargetSession(session, self._targets, self._created_at)
-        settings = dataclasses.replace(self._plan.settings, startup_seconds=self._plan.start_timeout)
-        scanner = Scanner(target_session, subject.requests, subject.service, settings, on_event)
-        result = await self._run_trials(session, scanner.run(), scanner.cancel)
-        if command is not None and subject.service is not None and result.findings:
-            self.log_file = command.keep_log()
-        return result
+    def report(self) -> ScanReport:
+        """Return the verdict and the wording of `result`, which must be available."""
+        assert self.result is not None, "the scan has a result"
+        accepted = {entry.fingerprint: entry for entry in self._plan.accepted}
+        if self._plan.accepts_all:
+            for finding in self.result.findings:
+                accepted.setdefault(finding.fingerprint, AcceptedFinding(finding.fingerprint))
+        return build_scan_report(self.result, self.task_id, list(accepted.values()))
 
-    async def _scan_worker(
-        self, session: ScanSession, command: ScannedCommand, worker: WorkerPlan, on_event: Callable[[ScanEvent], None]
-    ) -> ScanResult:
-        target_session = TargetSession(session, self._targets, self._created_at)
-        async with create_job_tracker(worker, command) as jobs:
-            scanner = WorkerScanner(target_session, command, jobs, self._plan, on_event)
-            speed = await scanner.prepare()
-            if not scanner.has_seen_calls:
-                raise self._no_dependency_error(command)
-            result = await self._run_trials(session, scanner.run(speed), scanner.cancel)
-        self.jobs_error = scanner.error
-        if result.findings or result.stopped_by is not None:
-            self.log_file = command.keep_log()
-        return result
+    def _select_requests(self, service: Service) -> Service:
+        """Leave out the requests that a replay does not need."""
+        requests = service.requests
+        replay = self._replay
+        if replay and not any(
+            check.compares_requests for check in self._selection.checks if check.name == replay.check
+        ):
+            requests = [request for request in requests if replay.selects_request(request.name)]
+        return dataclasses.replace(service, requests=requests, skipped_requests=self.skipped_requests)
 
-    async def _run_trials(
-        self, session: ScanSession, scanning: Coroutine[Any, Any, ScanResult], cancel: Callable[[], None]
+    async def _run_engine(
+        self, session: ScanSession, workload: Workload[Any, Any, Any], on_event: Callable[[ScanEvent], None]
     ) -> ScanResult:
         """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
-        trials = asyncio.create_task(scanning)
+        engine = Engine(workload, self._selection.checks, self._plan.settings.budget_seconds, on_event, self._replay)
+        trials = asyncio.create_task(engine.run())
         try:
             await asyncio.wait([trials])
         except asyncio.CancelledError:
-            cancel()
+            engine.cancel()
             await self._finish(session, await trials)
             raise
         return await self._finish(session, trials.result())
@@ -230,22 +235,21 @@ class Scan:
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
         self.result = replace(
             result,
-            requests=(*result.requests, *self._failing_requests),
-            not_reached=(*result.not_reached, *self._not_reached),
+            requests=(*result.requests, *self.failing_requests),
             untouched=self.untouched(),
+            skipped_checks=self._selection.skipped,
         )
-        if self.result.stopped_by is None and self._has_skipped_named_request(self.result):
-            self.result = replace(self.result, stopped_by=NotReachedReason.REQUEST_FAILS)
-        fingerprints = (finding.fingerprint for finding in result.findings)
+        if result.stopped_by is None and not result.is_replay and self._has_skipped_named_request(self.result):
+            self.result = replace(self.result, stopped_by=Gap.REQUEST_FAILS)
         storage_error = None
         try:
-            await session.finish(self.result, set(filter(self._plan.is_accepted, fingerprints)))
+            await session.finish(self.report())
         except RaftchaosError as error:
             storage_error = error
         self.end_error = session.end_error or storage_error
         if session.end_error is not None and result.stopped_by is None:
             # The task ended during the last trial, whose faults may therefore have been missing.
-            self.result = replace(self.result, stopped_by=NotReachedReason.CANCELED)
+            self.result = replace(self.result, stopped_by=Gap.CANCELED)
         return self.result
 
     def _has_skipped_named_request(self, result: ScanResult) -> bool:
@@ -255,38 +259,42 @@ class Scan:
 
     # ---- Before the first fault
 
-    async def _prepare(self, command: ScannedCommand | None) -> _Subject:
+    async def _prepare(self, command: ScannedCommand | None) -> Service:
         """Start the command if there is one, and return the requests that work without faults."""
         if command is None:
-            subject = _Subject(await self._prepare_requests(None))
+            service = self._http_service(await self._prepare_requests(None), None)
         elif self._plan.has_requests:
-            subject = await self._prepare_service(command)
+            service = await self._prepare_service(command)
         else:
-            subject = await self._prepare_tests(command)
-        if not self._targets.current():
+            service = await self._prepare_tests(command)
+        if not self._proxies.current():
             raise self._no_dependency_error(command)
-        return subject
+        return service
 
-    async def _prepare_service(self, command: ScannedCommand) -> _Subject:
+    def _http_service(self, requests: Sequence[HttpScanRequest], target: Target | None) -> Service:
+        first_sends = {request.name: request.first_send for request in requests if request.first_send}
+        return Service(requests, target, WarmUp(now() - self._created_at, first_sends))
+
+    async def _prepare_service(self, command: ScannedCommand) -> Service:
         """Start the service. If the application was only found by default, the command may turn out to run tests."""
         application = self._plan.application
         default_file = application.file if application is not None and application.is_default else None
         if all(await asyncio.gather(*map(readiness.is_running, self._origins))):
             if default_file is None:
-                raise _already_running_error(self._origins[0])
+                raise already_running_error(self._origins[0])
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
         requests = await command.start_and_wait_for(lambda: self._prepare_requests(command))
         exit_code = command.exit_code()
         if exit_code is None:
             assert requests is not None, "the command is still running"
-            return _Subject(requests, _RestartableService(command, requests, self._plan.start_timeout))
+            return self._http_service(requests, RestartableService(command, requests, self._plan.start_timeout))
         if exit_code == 0 and default_file is not None:
             self._on_notice(ApplicationIgnored(default_file))
             return await self._prepare_tests(command)
-        raise _exited_error(command, exit_code, "; to scan tests, name no requests")
+        raise exited_error(command, exit_code, "; to scan tests, name no requests")
 
-    async def _prepare_tests(self, command: ScannedCommand) -> _Subject:
+    async def _prepare_tests(self, command: ScannedCommand) -> Service:
         request = CommandRequest(command)
         budget_seconds = self._plan.settings.budget_seconds
         outcome = await request.send(budget_seconds)
@@ -299,8 +307,8 @@ class Scan:
                 f"without any fault, the test command {ending}; {command.describe_output()}",
                 hint="a test command must pass; if the command starts a service, name its requests with --url",
             )
-        self.sources = {request.name: CommandSource()}
-        return _Subject([request])
+        self.request_names = [request.name]
+        return Service([request])
 
     async def _prepare_requests(self, command: ScannedCommand | None) -> list[HttpScanRequest]:
         """Wait for the service, send each request once, and return those that work."""
@@ -324,16 +332,15 @@ class Scan:
             )
         finally:
             notice_timer.cancel()
-        self.sources = self._sources_of(declared)
         failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
         # A dry run does not send the requests that write, so they cannot make up for those that fail.
         if not requests or (failures and len(failures) == len(sent_requests)):
             raise self._no_working_request_error(failures, command)
         for request in requests:
             if request.name in failures:
-                self._failing_requests.append(ScannedRequest(request.name, request.writes, failures[request.name], 0.0))
-                self._not_reached.append(NotReached(NotReachedReason.REQUEST_FAILS, request=request.name))
-                del self.sources[request.name]
+                self.failing_requests.append(ScannedRequest(request.name, request.writes, failures[request.name], 0.0))
+                self.skipped_requests.append(SkippedRequest(Gap.REQUEST_FAILS, request=request.name))
+        self.request_names = [request.name for request in requests if request.name not in failures]
         return [request for request in requests if request.name not in failures]
 
     async def _openapi_requests(self, deadline: float) -> list[DeclaredRequest]:
@@ -354,20 +361,8 @@ class Scan:
             document, self._origins[0], plan.openapi_headers, allow_writes=plan.allow_writes
         )
         declared_names = {request.name for request in self._declared}
-        self._not_reached += [entry for entry in derived.not_reached if entry.request not in declared_names]
+        self.skipped_requests += [entry for entry in derived.skipped if entry.request not in declared_names]
         return [request for request in derived.requests if request.name not in declared_names]
-
-    def _sources_of(self, requests: Sequence[DeclaredRequest]) -> dict[str, RequestSource]:
-        application = self._plan.application
-        sources: dict[str, RequestSource] = {}
-        for request in requests:
-            if application is not None and request.name_in_application:
-                sources[request.name] = ApplicationSource(application.file, request.name_in_application)
-            else:
-                (step,) = request.steps
-                url = request.origin + step.path
-                sources[request.name] = UrlSource(url, step.method, step.headers or {}, step.body)
-        return sources
 
     # ---- Errors
 
@@ -376,7 +371,7 @@ class Scan:
         if command is None:
             hint = "start the service first, or put its command after `--`"
             return ScanNotStarted.because(StartProblem.NO_RESPONSE, message, hint=hint)
-        return _silent_command_error(message, command)
+        return silent_command_error(message, command)
 
     def _no_working_request_error(self, failures: dict[str, Outcome], command: ScannedCommand | None) -> ScanNotStarted:
         if not failures:
@@ -415,50 +410,6 @@ class Scan:
         if any(entry.reason in OVERRIDABLE_REASONS for entry in untouched):
             hint = "if it is safe to disturb your connections to one of them, name it with --allow-host"
         return ScanNotStarted.because(StartProblem.NO_DEPENDENCY, message, hint=hint)
-
-
-@contextlib.asynccontextmanager
-async def running_service(arguments: Sequence[str], origin: str, start_timeout: float) -> AsyncIterator[None]:
-    """Run a service without capture for the duration of the block, so that its requests can be tried before a scan.
-
-    Raises:
-        ScanNotStarted: The service does not respond at `origin`, or another one already does.
-        UsageError: The command cannot be started.
-    """
-    if await readiness.is_running(origin):
-        raise _already_running_error(origin)
-    deadline = time.monotonic() + start_timeout
-    async with LoggedCommand(arguments) as command:
-        is_running = await command.start_and_wait_for(lambda: readiness.wait_until_running(origin, deadline))
-        if (exit_code := command.exit_code()) is not None:
-            raise _exited_error(command, exit_code)
-        if not is_running:
-            raise _silent_command_error(f"{origin} did not respond within {start_timeout:g} s", command)
-        yield
-
-
-def _already_running_error(origin: str) -> ScanNotStarted:
-    return ScanNotStarted.because(
-        StartProblem.ALREADY_RUNNING,
-        f"{origin} already responds, although the command has not been started",
-        hint="stop that service: the scan must start it in order to see its connections",
-    )
-
-
-def _exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
-    return ScanNotStarted.because(
-        StartProblem.COMMAND_EXITED,
-        f"the command {describe_exit(exit_code)} before the scan began; {command.describe_output()}",
-        hint=f"the command must start the service and stay in the foreground{further_advice}",
-    )
-
-
-def _silent_command_error(message: str, command: LoggedCommand) -> ScanNotStarted:
-    return ScanNotStarted.because(
-        StartProblem.NO_RESPONSE,
-        f"{message}; {command.describe_output()}",
-        hint="check the host and the port, or allow more time with --start-timeout",
-    )
 
 
 def _read_openapi_file(file: Path) -> openapi.Json:

@@ -15,7 +15,7 @@ from raftchaos.capture.router import CapturedDependency
 from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import NotFound
-from raftchaos.model.scan.results import UntouchedDestination
+from raftchaos.model.untouched import UntouchedDestination
 from raftchaos.testing.injection import FaultInjector, Proxy, background_loop, run_on
 
 _POLL_INTERVAL_SECONDS: Final = 0.01

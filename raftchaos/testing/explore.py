@@ -1,7 +1,7 @@
 """`raftchaos.explore`: a scan for the weak spots of a function, the minimal sets of faults under which it fails.
 
-The scan's search (`raftchaos.core.scan.minimal_sets`) chooses the sets. They are the trial faults of one scan task, and
-its trace shows which proxies each call of the function has *reached*. The function is assumed to be deterministic, so
+The function is a workload of the scan's engine. `raftchaos.scan.planning.minimal_sets` chooses the sets of faults, and
+the trace shows which proxies each call of the function has *reached*. The function is assumed to be deterministic, so
 inconsistent outcomes are an error. In results and messages, "held" means that the function passed under a set.
 
 The scan must be renewed even while the function blocks, so `_Search` runs on an event loop in another thread. The
@@ -22,12 +22,19 @@ from typing import Any, Final, NamedTuple, TypeVar
 import pytest
 
 from raftchaos.client import Client
-from raftchaos.core.scan.minimal_sets import FaultSet, SetResult, search_minimal_sets
-from raftchaos.model.scan.calls import CallKind, CallProtocol
-from raftchaos.model.scan.results import CheckName, Dependency, PassedCheck, ScanResult
+from raftchaos.errors import FaultRefused, RaftchaosError, UsageError
+from raftchaos.model.api.scan_report import AcceptedFinding, Severity
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.model.schema.error_text import format_choices
+from raftchaos.scan.cases import Gap, ScanStopped, Site
+from raftchaos.scan.check import BaseCheck, Evidence, Judgment, Weakness
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.planning.minimal_sets import FaultSet, SetResult, search_minimal_sets
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.workloads.base import Workload
 from raftchaos.testing.captured_command import CapturedCommand
 from raftchaos.testing.injection import (
     TRANSITION_TIMEOUT_SECONDS,
@@ -55,8 +62,6 @@ _RECOVERY_POLL_SECONDS: Final = 0.05
 _MAX_ERROR_CHARACTERS: Final = 200
 _DEADLINE_SECONDS: Final = 6 * 3600.0
 """The time after which the faults end even if the function hangs."""
-_REQUEST_NAME: Final = "explored function"
-"""The name under which the function appears in the result of the task."""
 _FAILURES: Final = (Exception, pytest.fail.Exception)
 _TEST_ENDINGS: Final = (pytest.exit.Exception, pytest.xfail.Exception)
 """The exceptions among `_FAILURES` that must end the test instead of counting as a failure of the function."""
@@ -152,7 +157,7 @@ class Exploration:
 
     async def _start(self) -> bool:
         """Start the search, and return whether it wants a call."""
-        self._task = asyncio.create_task(self._search.run())
+        self._task = asyncio.create_task(self._search.explore())
         self._task.add_done_callback(lambda _: self._is_call_due.put_nowait(False))
         return await self._is_call_due.get()
 
@@ -203,7 +208,7 @@ def _error_of(result: object) -> BaseException | None:
     return AssertionError("it returned False") if result is False else None
 
 
-class _Trial(NamedTuple):
+class _Call(NamedTuple):
     """The outcome of one call of the function."""
 
     error: BaseException | None
@@ -212,10 +217,57 @@ class _Trial(NamedTuple):
     """The faults that were active but affected nothing."""
 
 
-class _Search:
-    """The trials of one exploration. Proxies are referred to by the names that the peer knows."""
+class _FaultSetTrial(NamedTuple):
+    """A set of faults, as a trial of the scan's engine."""
 
-    _tracer: Tracer
+    faults: FaultSet
+
+    @property
+    def name(self) -> str:
+        return _format_fault_set(self.faults)
+
+    @property
+    def key(self) -> bytes:
+        return self.name.encode()
+
+    @property
+    def site(self) -> Site:
+        return Site(event=self.name)
+
+
+class _FaultSetHistory(NamedTuple):
+    trial: _FaultSetTrial
+    error: BaseException | None
+    took_effect: bool
+
+    @property
+    def gap(self) -> Gap | None:
+        return None if self.took_effect else Gap.CALL_NOT_HIT
+
+
+class _FunctionFailed(Evidence, frozen=True, tag="function_failed"):
+    exception_type: str
+
+
+def _describe_weak_spot(finding: Finding, dependency: Dependency) -> Description:
+    return Description(
+        title=f"Weak spot: {finding.cause}",
+        text=f"Under {finding.cause}, the function raised {finding.evidence.exception_type}.",
+        fix="Make the function survive these faults, or name them in `known`.",
+    )
+
+
+# The search confirms a weak spot itself, because that includes showing that the set is minimal.
+_WEAK_SPOT: Final = BaseCheck(
+    name="weak_spot",
+    summary="The function passes under each set of faults.",
+    describe=_describe_weak_spot,
+    needs_reproduction=False,
+)
+
+
+class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
+    """The workload of a function. Each set of faults is a site. Proxies have the names that the peer knows."""
 
     def __init__(
         self, member: Member, settings: ExplorationSettings, call: Callable[[], Awaitable[BaseException | None]]
@@ -233,18 +285,17 @@ class _Search:
         self._protocols: defaultdict[str, set[CallProtocol]] = defaultdict(set)
         self._baseline_proxies: frozenset[str] = frozenset()
         """The proxies that every call without faults has reached. Others may be avoided by a cache."""
-        self._disturbed_proxies: set[str] = set()
-        """The proxies at which a fault has had an effect."""
-        self._trial_count = 0
+        self._results: dict[FaultSet, SetResult] = {}
+        self._trials: dict[Site, _FaultSetTrial] = {}
+        self._refusal: RaftchaosError | None = None
         self._add_proxies([*settings.proxies, *(proxy for command in settings.commands for proxy in command.proxies)])
 
-    async def run(self) -> None:
+    async def explore(self) -> None:
         """Fill `weak_spots` and `warnings`. However this ends, no fault stays active."""
         if not self._settings.commands:
             self._check_known_faults()
             if not self._proxies:
                 raise self._no_proxy_error()
-        started_at = now()
         async with Client([self._member.peer]) as client:
             names = set(self._proxies)
             owner = ""
@@ -257,13 +308,17 @@ class _Search:
             session = await client.start_scan(sorted(names), task_name, _DEADLINE_SECONDS, owner=owner)
             try:
                 async with session:
-                    self._tracer = Tracer(session)
-                    await self._try_fault_sets()
-                    await session.finish(self._scan_result(now() - started_at))
+                    self.tracer = Tracer(session)
+                    result = await Engine(self, [_WEAK_SPOT], _DEADLINE_SECONDS).run()
+                    # The test decides whether a weak spot is a failure.
+                    accepted = [AcceptedFinding(finding.fingerprint) for finding in result.findings]
+                    await session.finish(build_scan_report(result, session.task_id, accepted))
             finally:  # Until the task has ended, its proxies can neither get other faults nor be removed.
                 await client.wait(session.task_id, timeout=TRANSITION_TIMEOUT_SECONDS)
         if session.end_error is not None:
             raise session.end_error
+        if self._refusal is not None:
+            raise self._refusal
         self._check_known_faults()
 
     def _add_proxies(self, proxies: Iterable[Proxy]) -> None:
@@ -287,19 +342,42 @@ class _Search:
                 if name not in self._faults:
                     raise ValueError(f"found {name!r} in known, expected PROXY.FAULT: {format_choices(self._faults)}")
 
-    async def _try_fault_sets(self) -> None:
-        results: dict[FaultSet, SetResult] = {(): SetResult(True, await self._measure_baseline())}
-        while True:
-            proxy_by_fault = {name: proxy.name for name, (proxy, _) in self._faults.items()}
-            known_sets = [
-                tuple(name for name in self._faults if name in names)
-                for names in self._settings.known_weak_spots
-                if self._faults.keys() >= set(names)
-            ]
-            untried = search_minimal_sets(proxy_by_fault, results, self._settings.at_once, known_sets).untried
-            if not untried:
-                return
-            results[untried[0]] = await self._test_fault_set(untried[0])
+    async def learn(self) -> None:
+        self._results[()] = SetResult(True, await self._measure_baseline())
+        self._choose_next_set()
+
+    def sites(self) -> Iterable[Site]:
+        return self._trials
+
+    def plan(self, check: BaseCheck, site: Site) -> Iterable[_FaultSetTrial]:
+        return [self._trials[site]]
+
+    async def run(self, batch: Sequence[_FaultSetTrial]) -> Sequence[_FaultSetHistory]:
+        (trial,) = batch
+        try:
+            call = await self._test_fault_set(trial.faults)
+        except (UsageError, FaultRefused) as error:
+            self._refusal = error  # A test must fail because of its invalid fault, rather than go on without it.
+            raise ScanStopped(Gap.FAULT_REFUSED) from error
+        self._results[trial.faults] = SetResult(call.error is None, call.reached_proxies)
+        self._choose_next_set()
+        return [_FaultSetHistory(trial, call.error, took_effect=call.error is not None or not call.ineffective_faults)]
+
+    def judge(self, check: BaseCheck, history: _FaultSetHistory) -> Judgment:
+        if history.error is None:
+            return None
+        return Weakness(Severity.MEDIUM, _FunctionFailed(type(history.error).__name__), history.trial.name)
+
+    def _choose_next_set(self) -> None:
+        proxy_by_fault = {name: proxy.name for name, (proxy, _) in self._faults.items()}
+        known_sets = [
+            tuple(name for name in self._faults if name in names)
+            for names in self._settings.known_weak_spots
+            if self._faults.keys() >= set(names)
+        ]
+        if untried := search_minimal_sets(proxy_by_fault, self._results, self._settings.at_once, known_sets).untried:
+            trial = _FaultSetTrial(untried[0])
+            self._trials[trial.site] = trial
 
     async def _measure_baseline(self) -> frozenset[str]:
         """Call the function several times without faults, and return the proxies that any of the calls reached."""
@@ -318,7 +396,7 @@ class _Search:
             raise self._no_proxy_error()
         return reached_proxies
 
-    async def _test_fault_set(self, faults: FaultSet) -> SetResult:
+    async def _test_fault_set(self, faults: FaultSet) -> _Call:
         """Call the function under a set of faults, and record the set as a weak spot, as held or as not tried."""
         trial = await self._run_trial(faults)
         if trial.error is not None:
@@ -332,7 +410,7 @@ class _Search:
             )
         else:
             self.weak_spots.held.append(faults)
-        return SetResult(trial.error is None, trial.reached_proxies)
+        return trial
 
     async def _confirm(self, faults: FaultSet, first_error: BaseException) -> None:
         """Check that the function always fails under the whole set, and passes if any one fault is removed."""
@@ -350,30 +428,26 @@ class _Search:
                 f"then {contradiction}; let each call begin in the same state, or name this set in `known`"
             ) from error or first_error
 
-    async def _run_trial(self, faults: FaultSet) -> _Trial:
+    async def _run_trial(self, faults: FaultSet) -> _Call:
         """Call the function once under `faults`. Then revert them and wait until the function has recovered."""
-        self._trial_count += 1
-        self._tracer.forget()
-        injected = await self._tracer.inject(map(self._trial_fault, faults))
+        self.tracer.forget()
+        injected = await self.tracer.inject(map(self._trial_fault, faults))
         started_at = now()
         error = await self._call()
-        await self._tracer.revert_all()
-        calls = self._tracer.calls_since(started_at)
+        await self.tracer.revert_all()
+        calls = self.tracer.calls_since(started_at)
         for call in calls:
             if call.kind is not CallKind.CONNECT and not call.fault_ids:
                 self._protocols[call.proxy].add(call.protocol)
         if self._settings.commands:
             self._add_proxies(self._settings.commands[-1].proxies)
-        ineffective_faults = []
-        for name, fault in zip(faults, injected, strict=True):
-            if self._tracer.has_had_effect(fault):
-                self._disturbed_proxies.add(fault.proxy)
-            else:
-                ineffective_faults.append(name)
+        ineffective_faults = [
+            name for name, fault in zip(faults, injected, strict=True) if not self.tracer.has_had_effect(fault)
+        ]
         if faults:
             await self._wait_for_recovery(faults)
         reached_proxies = frozenset(call.proxy for call in calls if call.proxy in self._proxies)
-        return _Trial(error, reached_proxies, tuple(ineffective_faults))
+        return _Call(error, reached_proxies, tuple(ineffective_faults))
 
     def _trial_fault(self, name: str) -> TrialFault:
         proxy, factory = self._faults[name]
@@ -409,23 +483,6 @@ class _Search:
         if self._protocols[proxy.name] == {CallProtocol.HTTP}:
             return proxy.http_error(status_code=503)
         return proxy.reset_peer()
-
-    def _scan_result(self, duration_seconds: float) -> ScanResult:
-        """Return the result for the task. Of a scan's checks, an exploration makes only that of recovery."""
-        return ScanResult(
-            dependencies=tuple(
-                Dependency(self._labels[name], client.protocol, client.library)
-                for name, client in self._tracer.clients.items()
-                if name in self._labels
-            ),
-            passed=tuple(
-                PassedCheck(CheckName.RECOVERY, _REQUEST_NAME, label)
-                for name, label in self._labels.items()
-                if name in self._disturbed_proxies
-            ),
-            trials=self._trial_count,
-            duration_seconds=duration_seconds,
-        )
 
     def _no_proxy_error(self) -> ExplorationFailed:
         listing = ", ".join(f"{self._labels[name]} ({proxy.address})" for name, proxy in self._proxies.items())

@@ -25,9 +25,9 @@ from typing import NamedTuple
 import msgspec
 import yaml
 
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.workers import ScannedWorker
 from raftchaos.model.state.statuses import Verdict
+from raftchaos.scan.history.jobs import ScannedWorker
+from raftchaos.scan.results import ReportWithResult
 from raftchaos.subprocesses.ports import free_port
 from tests.applications import dependencies
 from tests.applications.installation import install_from_npm, install_from_pypi
@@ -108,7 +108,7 @@ class JobCounts(NamedTuple):
 class Outcome(NamedTuple):
     """A scan's report, and the counts that the files give."""
 
-    report: ScanReport
+    report: ReportWithResult
     output: str
     counted: JobCounts
 
@@ -186,7 +186,7 @@ def scan(queue: Queue, options: Sequence[str], *, is_tuned: bool) -> Outcome:
         output = (folder / "command.err").read_text() + output
         if not (folder / "scan.json").exists():
             raise SuiteError(f"The scan wrote no report:\n{output}")
-        report = msgspec.json.decode((folder / "scan.json").read_bytes(), type=ScanReport)
+        report = msgspec.json.decode((folder / "scan.json").read_bytes(), type=ReportWithResult)
         return Outcome(report, output, _count_lines(folder))
 
 
@@ -204,7 +204,7 @@ def check(case: Case, *, is_tuned: bool) -> bool:
     worker = outcome.report.result.worker
     assert worker is not None, "the scan is that of a worker"
     if is_tuned and case.has_fix:
-        is_expected = outcome.report.verdict is Verdict.PASSED and not outcome.report.result.not_reached
+        is_expected = outcome.report.verdict is Verdict.PASSED and not outcome.report.result.not_tested
     else:
         is_expected = {result.trial.name for result in worker.trials if result.not_done} == set(case.trials)
     reported = reported_counts(worker)

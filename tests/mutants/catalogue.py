@@ -676,7 +676,7 @@ MUTANTS = (
     Mutant(
         "a scan that tested nothing does not pass",
         "model.scan.verdict:ScanTally.verdict",
-        "passed_checks",
+        "passed_cases",
         SCAN_TASKS,
         "True",
     ),

@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from raftchaos.core.scan.knowledge import Knowledge
-from raftchaos.core.scan.learning import Background, RequestProfile, RequestTraits, Sample, learn_profile
-from raftchaos.core.scan.settings import ScanSettings
-from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import Background, RequestProfile, RequestTraits, Sample, learn_profile
+from raftchaos.scan.settings import ScanSettings
 
 CALL_SECONDS = 0.001
 RESET = {"fault_ids": ("fault",), "outcome": CallOutcome.CONNECTION_LOST}
@@ -22,6 +22,7 @@ _PROTOCOLS = {"postgresql": CallProtocol.POSTGRESQL, "redis": CallProtocol.REDIS
 _KINDS = {
     **dict.fromkeys(("SELECT", "GET"), CallKind.READ),
     **dict.fromkeys(("INSERT", "UPDATE", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
+    **dict.fromkeys(("EVAL", "CALL", "exchange"), CallKind.UNKNOWN),
     "BEGIN": CallKind.BEGIN,
     "COMMIT": CallKind.COMMIT,
     "connect": CallKind.CONNECT,

@@ -1164,21 +1164,6 @@ spec:
                       maximum: 86400.0
                       minimum: 0
                       exclusiveMinimum: true
-                    attemptsPerRequestBelow:
-                      description: 'For a probe: the faults must affect fewer calls than this for each of its requests, above
-                        0, at most 1000. With a fault that makes one `call` fail, this limits the retries of that call.'
-                      type: number
-                      maximum: 1000
-                      minimum: 0
-                      exclusiveMinimum: true
-                    writesPerRequestBelow:
-                      description: 'For a probe: fewer writes than this may take effect for each of its requests while `lose_reply`
-                        drops their replies, above 0, at most 1000. Idempotent writes and repeated idempotency keys are not
-                        counted, so 1.5 detects a retry that duplicates a write.'
-                      type: number
-                      maximum: 1000
-                      minimum: 0
-                      exclusiveMinimum: true
                     retryAmplificationBelow:
                       description: 'For a proxy: while faults are active, the request rate must grow by less than this factor,
                         1 to 1000.'

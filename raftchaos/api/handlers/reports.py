@@ -55,7 +55,7 @@ from raftchaos.records.record import MAX_INT64, pack, unpack
 from raftchaos.report import render_reports
 from raftchaos.report.diagnosis import diagnose
 from raftchaos.report.diagnosis_text import describe_diagnosis
-from raftchaos.report.scan.summary import scan_report_of
+from raftchaos.report.scan.findings import scan_report_of
 
 LOGGER = logging.getLogger(__name__)
 _PAGE_HEADERS: Final = {  # The rest of the content security policy is in the HTML itself.

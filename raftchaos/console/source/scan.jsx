@@ -3,7 +3,7 @@ import { Card, Table, TextWithCode } from "./components.jsx";
 
 const SEVERITY_TONES = { high: "bad", medium: "doubt", low: "calm" };
 
-export function Scan({ scan: { findings, matrix, trials, notReached, untouched } }) {
+export function Scan({ scan: { findings, matrix, trials, notTested, untouched } }) {
   const newFindings = findings.filter((finding) => !finding.accepted);
   const acceptedFindings = findings.filter((finding) => finding.accepted);
   return (
@@ -12,7 +12,7 @@ export function Scan({ scan: { findings, matrix, trials, notReached, untouched }
       {matrix.rows.length > 0 && <DependencyMatrix matrix={matrix} />}
       {trials && <WorkerTrials trials={trials} />}
       <Findings title="Accepted findings" findings={acceptedFindings} />
-      <Notes title="Not reached" texts={notReached} />
+      <Notes title="Not tested" texts={notTested} />
       <Notes title="Not touched" texts={untouched} />
     </>
   );
@@ -29,6 +29,9 @@ const Findings = ({ title, findings }) =>
             <p>{finding.text}</p>
             <p class="soft">
               Fix: <TextWithCode text={finding.fix} />
+            </p>
+            <p class="soft">
+              Replay: add <code>--replay={finding.replay}</code> to the options of the same scan.
             </p>
           </li>
         ))}

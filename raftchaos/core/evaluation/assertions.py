@@ -28,7 +28,6 @@ from raftchaos.core.evaluation.write_audit import WriteAuditEvaluator
 from raftchaos.model.reasons.assertions import (
     AlarmBeforeFaults,
     AnomaliesNotReported,
-    AttemptsPerRequest,
     DetectorCouldNotRun,
     FaultDetected,
     FaultNotDetected,
@@ -40,12 +39,9 @@ from raftchaos.model.reasons.assertions import (
     ProbeStillFailing,
     RecoveryTimeUnknown,
     UnexplainedAnomalies,
-    WritesPerRequest,
 )
-from raftchaos.model.state.coverage import UNSAFE_WRITES_COUNTER
 from raftchaos.model.state.evaluation import StoredAssertionResult, StoredProbeSummary
 from raftchaos.model.state.resolved import AssertionKind, ResolvedAssertion, ResolvedOrchestration
-from raftchaos.model.state.runs import TOUCHED_COUNTER
 
 _MAX_TRANSITIONS: Final = 10_000
 """The number of state changes that are kept for one probe on one node. Later changes are ignored."""
@@ -135,7 +131,6 @@ class AssertionEvaluator:
         nodes: Collection[str],
         probe_summaries: Collection[StoredProbeSummary],
         recovery_statuses: Mapping[str, SloStatus],
-        effects: Collection[Mapping[str, int]] = (),
     ) -> tuple[StoredAssertionResult, ...]:
         """Return the result of each assertion, in the order in which the experiment lists them.
 
@@ -144,7 +139,6 @@ class AssertionEvaluator:
             nodes: The nodes that have not failed.
             probe_summaries: The results of the probes over the whole task.
             recovery_statuses: The current status of each probe by name. Empty until the faults are reverted.
-            effects: The counters of every fault on every node.
         """
         summary_by_probe = {summary.name: summary for summary in probe_summaries}
         results = []
@@ -152,8 +146,6 @@ class AssertionEvaluator:
             match assertion.kind:
                 case AssertionKind.HOLDS:
                     outcome = _evaluate_holds(assertion, summary_by_probe[assertion.subject])
-                case AssertionKind.ATTEMPTS | AssertionKind.WRITES:
-                    outcome = _evaluate_per_request(assertion, summary_by_probe[assertion.subject], effects)
                 case AssertionKind.DETECTS:
                     outcome = self._transitions[self._probe_indexes[assertion.subject]].evaluate_detects(
                         assertion, period
@@ -210,21 +202,6 @@ def _evaluate_holds(assertion: ResolvedAssertion, summary: StoredProbeSummary) -
         GoodAnswerShare(assertion.subject, total, good / total, assertion.threshold),
         good >= assertion.threshold * total,
     )
-
-
-def _evaluate_per_request(
-    assertion: ResolvedAssertion, summary: StoredProbeSummary, effects: Collection[Mapping[str, int]]
-) -> AssertionFinding:
-    """Evaluate whether the faults counted few enough attempts or writes for each of a probe's requests."""
-    requests = summary.counts_during_faults.asked
-    if not requests:
-        return AssertionFinding(NoAnswersDuringFaults(assertion.subject))
-    counts_attempts = assertion.kind is AssertionKind.ATTEMPTS
-    counter = TOUCHED_COUNTER if counts_attempts else UNSAFE_WRITES_COUNTER
-    count = sum(effect.get(counter, 0) for effect in effects)
-    reason_type = AttemptsPerRequest if counts_attempts else WritesPerRequest
-    reason = reason_type(assertion.subject, count, requests, assertion.threshold)
-    return AssertionFinding(reason, count < assertion.threshold * requests)
 
 
 def _evaluate_recovers(assertion: ResolvedAssertion, period: FaultPeriod, status: SloStatus | None) -> AssertionFinding:

@@ -389,10 +389,7 @@ class SteadyStateEvaluator(Evaluator):
         recovery_statuses: Mapping[str, SloStatus],
     ) -> tuple[StoredAssertionResult, ...]:
         """Evaluate the assertions. A violation by a probe's bad requests is undecided if it has another cause."""
-        effects = [effect for run in self._state.runs_of(task.id) for effect in run.effects]
-        results = self._monitor_for(task).assertions.evaluate(
-            period, self._live_nodes(), summaries, recovery_statuses, effects
-        )
+        results = self._monitor_for(task).assertions.evaluate(period, self._live_nodes(), summaries, recovery_statuses)
         attributed_results = []
         for assertion, result in zip(task.orchestration.assertions, results, strict=True):
             cause = None

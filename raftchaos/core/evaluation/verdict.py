@@ -101,7 +101,7 @@ def _conclude_scan(progress: Progress) -> Conclusion:
         )
     elif tally.verdict is Verdict.PASSED:
         explanation = Explanation.of(
-            None, scan.ScanPassed(tally.passed_checks, tally.accepted_findings, tally.not_reached)
+            None, scan.ScanPassed(tally.passed_cases, tally.accepted_findings, tally.untested_cases)
         )
     else:
         explanation = Explanation.of(ReasonCategory.NO_EVIDENCE, incomplete or scan.ScanTestedNothing())

@@ -43,9 +43,6 @@ _MIN_SEPARATE_PULSE_MS: Final = 2_000
 _ALL_STEPS: Final = -1
 _PARALLEL_STEPS: Final = -2
 
-_COUNTING_ASSERTIONS: Final = (AssertionKind.HOLDS, AssertionKind.ATTEMPTS, AssertionKind.WRITES)
-"""The assertions that need the number of a probe's requests during the faults."""
-
 
 class FaultWindow(NamedTuple):
     """The time in which a step was active in one iteration (repetition) of its task.
@@ -165,7 +162,7 @@ def parallel_steps_windows(task: Task, runs: Iterable[Run]) -> list[FaultWindow]
     experiment = task.orchestration
     steps_overlap = experiment.steps_in_parallel and any(step.runs_full_duration for step in experiment.steps)
     evaluates_steps = any(ProbePhase.CHAOS in probe.during for probe in experiment.steady_state)
-    counts_requests = any(assertion.kind in _COUNTING_ASSERTIONS for assertion in experiment.assertions)
+    counts_requests = any(assertion.kind is AssertionKind.HOLDS for assertion in experiment.assertions)
     if not steps_overlap and (evaluates_steps or not counts_requests):
         return []
     intervals = merge_intervals((run.active_ms, run.ended_ms or MAX_INT64) for run in runs if run.active_ms)

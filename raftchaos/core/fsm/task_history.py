@@ -53,10 +53,10 @@ from raftchaos.model.api.report import (
     TrafficPeriod,
     TrafficPhase,
 )
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.probes import traffic
 from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.redaction import redact_experiment
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.probe_failures import ProbeFailure
 from raftchaos.model.state.resolved import ResolvedProbe
@@ -302,7 +302,7 @@ class TaskRecord(Record, frozen=True):
     proxy_calls: tuple[RecordedOperation, ...] = ()
     """The totals of each proxy. The name of each entry is a `CallUnit`."""
     clients: tuple[RecordedClient, ...] = ()
-    scan: StoredScan | None = None
+    scan: ScanReport | None = None
     """The result of a scan. Only the node on which the scan ran has it."""
     backlogs: tuple[RecordedBacklog, ...] = ()
 

@@ -13,10 +13,10 @@ from typing import Protocol
 from msgspec import field
 
 from raftchaos.core.ports.proxy_spec import BootTime
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeAnswer
 from raftchaos.model.reasons.scan import ScanObstacle
 from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.records.record import Count, Record
 
 
@@ -63,7 +63,7 @@ class ScanServices(Protocol):
         """Renew the lease of a scan."""
         ...
 
-    async def finish(self, task_id: str, scan: StoredScan) -> None:
+    async def finish(self, task_id: str, scan: ScanReport) -> None:
         """Store the result of a scan, and wait a few seconds at most until its task has ended."""
         ...
 

@@ -1,20 +1,56 @@
-"""The report of a scan: its result in sentences, from which every output format is rendered.
+"""The report of a scan: its result in sentences and tables, from which every output format is rendered.
 
-A *scan* injects faults at each call that a service makes to its dependencies, and reports the weaknesses that it finds.
-`raftchaos.report.scan.summary` builds the report. The wording of its texts may change between releases, so programs
-should rely on the other fields.
+This is all that a peer stores of a scan. It has no type that belongs to a particular check, so a new check changes no
+stored format. `raftchaos.scan.report` builds it. The wording of its texts may change between releases.
 """
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Final
 
 from raftchaos.model.api.base import ApiObject
-from raftchaos.model.scan.results import CheckName, Need, ScanResult, Severity
+from raftchaos.model.scan.verdict import ScanTally
 from raftchaos.model.state.statuses import Verdict
 
-FORMAT_VERSION: Final = 1
+FORMAT_VERSION: Final = 2
 """The version of the JSON form. It is raised if a field is removed or changes its meaning, but not if one is added."""
+
+
+class Severity(StrEnum):
+    """How much harm a weakness can do, from most to least."""
+
+    HIGH = "high"
+    """Data is lost or duplicated, or the service stays down after the fault."""
+    MEDIUM = "medium"
+    """A fault of one dependency does more harm than necessary while it lasts."""
+    LOW = "low"
+    """The service is slower than necessary, or fails briefly."""
+
+
+class Need(StrEnum):
+    """A cell of the matrix of requests and dependencies."""
+
+    REQUIRED = "required"
+    """The request fails while the dependency is down."""
+    OPTIONAL = "optional"
+    """The request uses the dependency, but succeeds while it is down."""
+    DEGRADED = "degraded"
+    """The request succeeds while the dependency is down, but its response loses content."""
+    FALLBACK = "fallback"
+    """The request calls the dependency while another one, such as a cache, is down."""
+    UNUSED = "unused"
+    UNKNOWN = "unknown"
+    """The outage was not tried, or did not show whether the request needs the dependency."""
+
+
+class CaseStatus(StrEnum):
+    """How one check has ended for one call of one request. The worst status comes first."""
+
+    FINDING = "finding"
+    NOT_TESTED = "not_tested"
+    PASSED = "passed"
+    NOT_APPLICABLE = "not_applicable"
 
 
 class AcceptedFinding(ApiObject, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -32,7 +68,7 @@ class ReportedFinding(ApiObject, frozen=True):
 
     fingerprint: str
     """An identifier that is the same in every scan."""
-    check: CheckName
+    check: str
     severity: Severity
     title: str
     """The check and the dependency, such as "Retry storm against redis"."""
@@ -40,6 +76,8 @@ class ReportedFinding(ApiObject, frozen=True):
     """What was observed, in full sentences."""
     fix: str
     """What to change, in full sentences. Code is enclosed in backticks."""
+    replay: str
+    """The value of `--replay` that runs the finding's trial again."""
     accepted: AcceptedFinding | None
     """The entry that accepts the finding, or null if the finding is new."""
 
@@ -77,6 +115,19 @@ class TrialTable(ApiObject, frozen=True):
     """Sentences about the table. Code is enclosed in backticks."""
 
 
+class CheckOutcome(ApiObject, frozen=True):
+    """The requests and dependencies for which a check has ended in the same way. The worst of their calls counts."""
+
+    check: str
+    status: CaseStatus
+    fingerprint: str
+    """The finding, or an empty string."""
+    explanation: str
+    """Why something was not tested, or an empty string."""
+    subjects: tuple[str, ...]
+    """Phrases such as "GET /cart at redis"."""
+
+
 class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The report of a scan."""
 
@@ -91,11 +142,16 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     matrix: DependencyMatrix
     trials: TrialTable | None = None
     """The trials of a worker, or null if requests were scanned."""
-    not_reached: tuple[str, ...]
-    """Sentences about the parts of the scan that have no result. Code is enclosed in backticks."""
+    not_tested: tuple[str, ...]
+    """Sentences about the cases that were not tested, the largest gap first. Code is enclosed in backticks."""
     untouched: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     absent_findings: tuple[AcceptedFinding, ...]
     """The accepted findings that did not occur in this scan."""
-    result: ScanResult
-    """Everything that the scan learned and found, as data."""
+    tally: ScanTally
+    duration_seconds: float
+    facts: tuple[tuple[str, str], ...]
+    """Labels and values that give the size of the scan."""
+    checks: tuple[CheckOutcome, ...]
+    calls: tuple[tuple[str, str, str], ...]
+    """Rows of a request, a dependency, and the calls between them without faults."""

@@ -12,9 +12,9 @@ from msgspec import Meta
 
 from raftchaos import limits
 from raftchaos.model.api.base import ApiRequestBody, ApiResponse, Name, ShortText
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.tasks import TaskId
 from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.records.record import MAX_INT64
 
 
@@ -72,4 +72,4 @@ class RenewalAnswer(ApiResponse, frozen=True):
 class FinishScanBody(ApiRequestBody, frozen=True):
     """A request to store the result of a scan, and to end its task."""
 
-    scan: Annotated[StoredScan, Meta(description="the result of the scan, and the fingerprints of accepted findings")]
+    scan: Annotated[ScanReport, Meta(description="the report of the scan")]

@@ -15,8 +15,8 @@ from msgspec import Meta, field
 
 from raftchaos import limits
 from raftchaos.model.api.base import ApiObject, ApiRequestBody, ApiResponse, Reason
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.faults.common import CommonParameters
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.coverage import Coverage
 from raftchaos.model.state.dependency_calls import DependencyUse
 from raftchaos.model.state.impersonation import Impersonation
@@ -392,7 +392,7 @@ class TaskView(TaskRow, frozen=True, kw_only=True):
     now_ms: int
     """The wall-clock time of the responding peer."""
     is_scan: bool = False
-    scan: StoredScan | None = None
+    scan: ScanReport | None = None
     """The result of a finished scan. Only the node on which the scan ran has it, but the report always includes it."""
 
 

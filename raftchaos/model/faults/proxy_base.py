@@ -12,8 +12,8 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from raftchaos import limits
+from raftchaos.model.calls import CONNECT_CALL
 from raftchaos.model.faults.base import FaultParameters, FaultType
-from raftchaos.model.scan.calls import CONNECT_CALL
 from raftchaos.model.schema.base import INTERNAL, ONE_OR_MORE, UNIQUE_ITEMS, SpecModel
 from raftchaos.model.schema.secrets import SECRET
 from raftchaos.model.schema.values import (

@@ -101,27 +101,6 @@ class FaultsTooShortToDetect(BaseReason, frozen=True):
     active_seconds: float
 
 
-# ---- attemptsPerRequestBelow and writesPerRequestBelow
-
-
-class AttemptsPerRequest(BaseReason, frozen=True):
-    """The number of calls that the faults affected, and the number of a probe's requests in the same time."""
-
-    probe: str
-    attempts: int
-    requests: int
-    limit: float
-
-
-class WritesPerRequest(BaseReason, frozen=True):
-    """The number of writes that took effect although their replies were lost, and the number of a probe's requests."""
-
-    probe: str
-    writes: int
-    requests: int
-    limit: float
-
-
 ProbeAssertionReason = (
     GoodAnswerShare
     | NoAnswersDuringFaults
@@ -134,8 +113,6 @@ ProbeAssertionReason = (
     | AlarmBeforeFaults
     | DetectorCouldNotRun
     | FaultsTooShortToDetect
-    | AttemptsPerRequest
-    | WritesPerRequest
 )
 """Any result of an assertion about a probe."""
 

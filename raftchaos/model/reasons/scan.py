@@ -18,9 +18,9 @@ class ScanFoundWeaknesses(BaseReason, frozen=True):
 class ScanPassed(BaseReason, frozen=True):
     """The scan ran all of its trials, and has no new finding."""
 
-    passed_checks: int
+    passed_cases: int
     accepted_findings: int
-    not_reached: int
+    untested_cases: int
 
 
 class ScanIncomplete(BaseReason, frozen=True):

@@ -372,7 +372,7 @@ def _assertion(reason: assertions.AssertionReason) -> str:
             assert_never(reason)
 
 
-def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:  # noqa: C901 - one flat case for each reason
+def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:
     probe = _quoted(reason.probe)
     match reason:
         case assertions.GoodAnswerShare(_, total, share, required_share):
@@ -380,12 +380,6 @@ def _probe_assertion(reason: assertions.ProbeAssertionReason) -> str:  # noqa: C
             return f"{probe} passed {100 * share:.4g} % of {total} checks during the faults, {expected}"
         case assertions.NoAnswersDuringFaults():
             return f"{probe} has no results from the time of the faults"
-        case assertions.AttemptsPerRequest(_, attempts, requests, limit):
-            rate = f"{attempts / requests:.1f} per request, expected fewer than {limit:g}"
-            return f"{requests} requests of {probe} made {attempts} attempts that met a fault: {rate}"
-        case assertions.WritesPerRequest(_, writes, requests, limit):
-            rate = f"{writes / requests:.1f} per request, expected fewer than {limit:g}"
-            return f"{requests} requests of {probe} made {writes} writes that are not idempotent: {rate}"
         case assertions.ProbeRecovered(_, after_seconds, limit_seconds):
             return f"{probe} recovered {after_seconds:.1f} s after the last fault, {_within(limit_seconds)}"
         case assertions.ProbeHealthyAtOnce(_, limit_seconds):
@@ -618,10 +612,10 @@ def _scan(reason: scan.ScanReason, plain: bool) -> str:
         case scan.ScanFoundWeaknesses(new_findings, accepted_findings):
             accepted = f", and {_count(accepted_findings, 'accepted one')}" if accepted_findings else ""
             return f"the scan has {_count(new_findings, 'new finding')}{accepted}"
-        case scan.ScanPassed(passed_checks, accepted_findings, not_reached):
+        case scan.ScanPassed(passed_cases, accepted_findings, untested_cases):
             accepted = f", with {_count(accepted_findings, 'accepted finding')}" if accepted_findings else ""
-            untested = f"; the scan did not reach {_count(not_reached, 'part')}" if not_reached else ""
-            return f"the service passed {_count(passed_checks, 'check')}{accepted}{untested}"
+            untested = f"; the scan did not test {_count(untested_cases, 'case')}" if untested_cases else ""
+            return f"the service passed {_count(passed_cases, 'case')}{accepted}{untested}"
         case scan.ScanIncomplete():
             return "the scan could not try all faults"
         case scan.ScanTestedNothing():

@@ -1,1 +1,1 @@
-"""The data of a scan, which finds the weaknesses of a service by injecting one fault at each call that it makes."""
+"""What a peer knows of a scan: the faults and calls that it exchanges, and the numbers behind its verdict."""

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 from msgspec import Meta, field
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import Call, ProxyClient
+from raftchaos.model.calls import Call, ProxyClient
 from raftchaos.records.record import Count, Record
 
 _Name = Annotated[str, Meta(min_length=1, max_length=limits.MAX_PROXY_NAME_LENGTH)]

@@ -19,8 +19,6 @@ SUBJECT_FIELDS: Final = {
     AssertionKind.HOLDS: "probe",
     AssertionKind.DETECTS: "probe",
     AssertionKind.RECOVERS: "probe",
-    AssertionKind.ATTEMPTS: "probe",
-    AssertionKind.WRITES: "probe",
     AssertionKind.AMPLIFICATION: "proxy",
     AssertionKind.BREAKER: "proxy",
     AssertionKind.DRAINS: "load",
@@ -50,17 +48,6 @@ class Assertion(SpecModel):
     recovers_within_seconds: Annotated[
         Duration | None,
         "For a probe: maximum time from reverting the last fault until the probe passes again, in seconds.",
-    ] = None
-    attempts_per_request_below: Annotated[
-        Annotated[float, Meta(gt=0, le=1000)] | None,
-        "For a probe: the faults must affect fewer calls than this for each of its requests, above 0, at most 1000. "
-        "With a fault that makes one `call` fail, this limits the retries of that call.",
-    ] = None
-    writes_per_request_below: Annotated[
-        Annotated[float, Meta(gt=0, le=1000)] | None,
-        "For a probe: fewer writes than this may take effect for each of its requests while `lose_reply` drops their "
-        "replies, above 0, at most 1000. Idempotent writes and repeated idempotency keys are not counted, so 1.5 "
-        "detects a retry that duplicates a write.",
     ] = None
     retry_amplification_below: Annotated[
         Annotated[float, Meta(ge=1, le=1000)] | None,

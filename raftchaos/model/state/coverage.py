@@ -99,11 +99,8 @@ _MEASUREMENT_SUFFIXES: Final = ("bytes", "_ms", "Ms", "_total")
 CALL_COUNTERS: Final = frozenset({"calls", "commands", "requests", "responses", "statements"})
 """The measurements of faults that affect individual calls to a dependency, as opposed to connections or bytes."""
 
-UNSAFE_WRITES_COUNTER: Final = "unsafe_writes"
-"""The measurement in which `lose_reply` counts the writes that took effect, unless a repetition of them is harmless."""
 
 _TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {
-    UNSAFE_WRITES_COUNTER,
     "bursts",
     "ends",
     "messages",

@@ -368,8 +368,6 @@ class AssertionKind(StrEnum):
     HOLDS = "holdsForShare"
     DETECTS = "detectsWithinSeconds"
     RECOVERS = "recoversWithinSeconds"
-    ATTEMPTS = "attemptsPerRequestBelow"
-    WRITES = "writesPerRequestBelow"
     AMPLIFICATION = "retryAmplificationBelow"
     BREAKER = "breakerOpensWithinSeconds"
     ANOMALIES = "unexpectedAnomaliesAtMost"

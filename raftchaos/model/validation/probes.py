@@ -227,10 +227,6 @@ def check_thresholds(
         )
 
 
-def _loses_replies(experiment: ResolvedOrchestration) -> bool:
-    return any(fault.type == "lose_reply" for step in experiment.steps for fault in step.faults)
-
-
 def _check_drain_assertion(
     context: ValidationContext, assertion: ResolvedAssertion, experiment: ResolvedOrchestration
 ) -> None:
@@ -293,10 +289,6 @@ def check_assertion(
     elif assertion.kind is AssertionKind.DETECTS and ProbePhase.CHAOS in probe.during:
         actual = "a probe that aborts the task when it detects a fault"
         expected = "`during: [before, after]` or `during: [before]` in this probe"
-    elif assertion.kind is AssertionKind.WRITES and not _loses_replies(experiment):
-        field = str(assertion.kind)
-        actual = "no fault that counts writes"
-        expected = "a step with the fault lose_reply"
     elif assertion.kind is AssertionKind.RECOVERS and ProbePhase.AFTER not in probe.during:
         actual = "a probe that need not hold after the faults"
         expected = "`after` in the `during` of this probe"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from raftchaos.model.scan.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
 
@@ -16,7 +16,7 @@ _CONTENT_HASH_BYTES: Final = 16
 
 
 class CallDescription(NamedTuple):
-    """The properties of a call that are known when it begins. `raftchaos.model.scan.calls` explains the fields."""
+    """The properties of a call that are known when it begins. `raftchaos.model.calls` explains the fields."""
 
     protocol: CallProtocol
     name: str
@@ -49,7 +49,6 @@ class ActiveCall:
         "selected_by",
         "started_at",
         "status",
-        "stores_unsafe_write",
         "toxics",
         "undelivered_bytes",
     )
@@ -75,8 +74,6 @@ class ActiveCall:
         """Whether the reply is an error."""
         self.status: int | None = None
         self.rows_changed: int | None = None
-        self.stores_unsafe_write = False
-        """Whether the reply confirms a write that is not idempotent: this call's, or one that this call commits."""
         self.selected_by: list[TrafficFault] = []
         """The faults whose parameter `call` selects this call."""
         self.affected_by: list[TrafficFault] = []

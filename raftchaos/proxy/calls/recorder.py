@@ -7,8 +7,8 @@ import itertools
 from typing import Final
 
 from raftchaos import limits
+from raftchaos.model.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
 from raftchaos.model.faults.proxy_base import ProxyParameters
-from raftchaos.model.scan.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
 from raftchaos.proxy.calls.call import ActiveCall
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 

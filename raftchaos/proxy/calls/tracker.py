@@ -21,7 +21,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import CallKind, CallOutcome
+from raftchaos.model.calls import CallOutcome
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import Toxic, TrafficFault
@@ -39,7 +39,6 @@ class CallTracker:
     __slots__ = (
         "_connection",
         "_fault_by_toxic",
-        "_has_uncommitted_unsafe_write",
         "_open_calls",
         "_undelivered_calls",
         "client_library",
@@ -54,7 +53,6 @@ class CallTracker:
         self._fault_by_toxic: Mapping[Toxic, TrafficFault] = {}
         self._open_calls: dict[ActiveCall, None] = {}  # The calls whose client has no reply yet, as an ordered set.
         self._undelivered_calls: list[ActiveCall] = []  # The open calls whose reply is complete.
-        self._has_uncommitted_unsafe_write = False
         self.is_active = False
         """Whether a fault needs the calls of this connection. If not, filters must not report any."""
         self.current: list[ActiveCall | None] = [None, None]
@@ -76,7 +74,6 @@ class CallTracker:
             self._undelivered_calls = []
             self.current = [None, None]
             self.previous_name = ""
-            self._has_uncommitted_unsafe_write = False
 
     # ---- The interface for protocol filters
 
@@ -121,23 +118,8 @@ class CallTracker:
         call.status = status
         call.has_failed = call.has_failed or failed or (status or 0) >= _MIN_ERROR_STATUS
         self._undelivered_calls.append(call)
-        self._track_unsafe_writes(call)
         for toxic in call.toxics:
             toxic.on_reply_complete(call, now)
-
-    def _track_unsafe_writes(self, call: ActiveCall) -> None:
-        """Set `stores_unsafe_write` of a completed call. A write in a transaction is stored by its COMMIT."""
-        description = call.description
-        has_written = description.kind is CallKind.WRITE and not call.has_failed and call.rows_changed != 0
-        is_unsafe_write = has_written and not description.is_idempotent
-        if description.kind is CallKind.COMMIT:
-            call.stores_unsafe_write = self._has_uncommitted_unsafe_write and not call.has_failed
-            self._has_uncommitted_unsafe_write = False
-        elif description.in_transaction:
-            self._has_uncommitted_unsafe_write |= is_unsafe_write
-        else:
-            call.stores_unsafe_write = is_unsafe_write
-            self._has_uncommitted_unsafe_write = False
 
     def abandon(self, call: ActiveCall | None, outcome: CallOutcome) -> None:
         """End a call that will get no reply although its connection stays open, such as a canceled HTTP/2 stream."""

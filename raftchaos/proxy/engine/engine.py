@@ -27,7 +27,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import CONNECT_CALL, CallKind, CallProtocol
+from raftchaos.model.calls import CONNECT_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, CloseMode, Command, Connect, Reset, Send, Wake
 from raftchaos.proxy.engine.delay_queue import NEVER, BufferBudget

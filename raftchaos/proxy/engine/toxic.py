@@ -25,10 +25,10 @@ from msgspec import Struct, convert
 
 from raftchaos import limits
 from raftchaos.core.stats.histogram import LogHistogram
+from raftchaos.model.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 from raftchaos.model.faults.proxy import proxy_fault_type
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.kubelet_probes import KubeletProbe
-from raftchaos.model.scan.calls import CONNECT_CALL, OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 from raftchaos.model.state.coverage import CALL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector

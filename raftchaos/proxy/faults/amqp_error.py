@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
+from raftchaos.model.calls import AMQP_DELIVER_CALL, AMQP_PUBLISH_CALL, LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.model.faults.proxy.amqp_error import AmqpErrorParameters
-from raftchaos.model.scan.calls import AMQP_DELIVER_CALL, AMQP_PUBLISH_CALL, LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault

@@ -23,10 +23,10 @@ from http import HTTPStatus
 from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar
 
 from raftchaos import limits
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.model.faults.sql_base import StatementFaultParameters
 from raftchaos.model.safe_regex import Glob
-from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.model.state.coverage import NOT_HTTP_COUNTER, OTHER_PROTOCOL_COUNTERS, UNMATCHED_COUNTER, MissCause
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.toxic import CallToxic

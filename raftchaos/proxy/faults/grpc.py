@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
+from raftchaos.model.calls import CallProtocol
 from raftchaos.model.faults.proxy.grpc import DEFAULT_DELAY_MS, GrpcParameters, grpc_status_number
-from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.hash_random import draw
 from raftchaos.proxy.engine.toxic import DIRECTIONS, ClientInfo, Toxic

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
+from raftchaos.model.calls import CallProtocol
 from raftchaos.model.faults.proxy.kafka_error import KafkaErrorParameters, KafkaMatch
 from raftchaos.model.safe_regex import Glob
-from raftchaos.model.scan.calls import CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import UPSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault

@@ -8,13 +8,11 @@ This fault always acts on single calls, so each of its *toxics* holds the state 
 
 from __future__ import annotations
 
-from collections import deque
 from typing import ClassVar, Final
 
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.model.faults.proxy.lose_reply import LoseReplyParameters
 from raftchaos.model.faults.proxy_base import CallSelection
-from raftchaos.model.scan.calls import CallKind, CallProtocol
-from raftchaos.model.state.coverage import UNSAFE_WRITES_COUNTER
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.selector import CallSelector
 from raftchaos.proxy.engine.commands import DOWNSTREAM, CloseMode
@@ -28,8 +26,6 @@ _MAX_REPLY_SECONDS: Final = 1.0
 """The longest wait for the end of a reply after its first byte. A stream never ends, and a large reply stalls."""
 _TLS_REPLY_SECONDS: Final = 0.1
 """The wait after the first data within TLS, which may be a late part of the handshake and not the reply."""
-_MAX_RECENT_KEYS: Final = 1024
-"""The number of idempotency keys that are remembered. A retry follows its first attempt closely."""
 
 
 class LoseReplyToxic(ConnectionToxic["LoseReply"]):
@@ -55,7 +51,6 @@ class LoseReplyToxic(ConnectionToxic["LoseReply"]):
         return [(NEVER, data)]
 
     def on_reply_complete(self, call: ActiveCall, now: float) -> None:
-        self.fault.count_write(call)
         self._wait_seconds = _TLS_REPLY_SECONDS if call.description.protocol is CallProtocol.TLS else 0.0
         if self._has_lost_data:
             self.wake_at = now + self._wait_seconds
@@ -81,17 +76,6 @@ class LoseReply(ConnectionFault):
         self.effect.counts_calls = True
         self.close_mode = _CLOSE_MODES[parameters.ending]
         """The way in which the connection ends, or None if it stays open."""
-        self._recent_key_hashes: deque[int] = deque(maxlen=_MAX_RECENT_KEYS)
-
-    def count_write(self, call: ActiveCall) -> None:
-        """Count a call whose reply is lost if it has stored a write, unless the write repeats an idempotency key."""
-        if not call.stores_unsafe_write:
-            return
-        if key := call.description.idempotency_key:
-            if hash(key) in self._recent_key_hashes:
-                return
-            self._recent_key_hashes.append(hash(key))
-        self.effect.add(UNSAFE_WRITES_COUNTER)
 
     def can_affect(self, call: CallDescription) -> bool:
         """Spare handshakes unless they are named, so that a client on a new connection gets as far as its real call."""

@@ -15,8 +15,8 @@ from __future__ import annotations
 from functools import partial
 from typing import Any, ClassVar, Final, NamedTuple
 
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.model.faults.proxy.mongodb_error import MongoDbErrorParameters
-from raftchaos.model.scan.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.engine.toxic import ClientInfo, TimedChunks, Toxic, TrafficFault

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.matcher import path_of

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.scan.calls import OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
+from raftchaos.model.calls import OPAQUE_CALL, TLS_HANDSHAKE_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM

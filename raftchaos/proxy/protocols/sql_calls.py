@@ -6,7 +6,7 @@ import re
 from typing import Final
 
 from raftchaos.core.stats.operations import OTHER_OPERATIONS
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.sql_names import statement_name
 

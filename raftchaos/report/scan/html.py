@@ -5,26 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from raftchaos.model.api.scan_report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
-from raftchaos.model.scan.results import ScanResult
 from raftchaos.report.html_page import data_table, definition_list, render_page, section, verdict_box, with_code_spans
 from raftchaos.report.markup import Markup, tag
-from raftchaos.report.scan.summary import acceptance_notes, new_findings
-from raftchaos.report.text import format_count, format_duration, format_latency
+from raftchaos.report.scan.findings import acceptance_notes, new_findings, replay_advice
+from raftchaos.report.text import format_duration
 
 
 def render(report: ScanReport) -> str:
     """Return the report as an HTML page."""
-    result = report.result
-    subject = {"Requests": format_count(len(result.requests))}
-    if result.worker is not None:
-        subject = {"Jobs per second": f"{result.worker.jobs_per_second:.1f}"}
-    facts = {
-        **subject,
-        "Dependencies": format_count(len(result.dependencies)),
-        "Trials": format_count(result.trials),
-        "Duration": format_duration(result.duration_seconds),
-        "Task": report.task_id,
-    }
+    facts = {**dict(report.facts), "Duration": format_duration(report.duration_seconds), "Task": report.task_id}
+    calls = data_table(["Request", "Dependency", "Calls"], report.calls)
     header = [tag("h1", "Scan"), verdict_box(report.verdict, report.summary), definition_list(facts)]
     findings = [_finding_item(finding) for finding in new_findings(report)]
     sections = [
@@ -32,9 +22,9 @@ def render(report: ScanReport) -> str:
         _matrix_section(report.matrix),
         None if report.trials is None else _trials_section(report.trials),
         _list_section("Accepted findings", ([note] for note in acceptance_notes(report))),
-        _list_section("Not reached", map(with_code_spans, report.not_reached)),
+        _list_section("Not tested", map(with_code_spans, report.not_tested)),
         _list_section("Not touched", map(with_code_spans, report.untouched)),
-        _calls_section(result),
+        section("Calls without faults", calls) if report.calls else None,
     ]
     return render_page(f"Scan: {report.verdict}", header, sections)
 
@@ -47,6 +37,7 @@ def _finding_item(finding: ReportedFinding) -> Markup:
         tag("span", finding.severity, class_=f"severity {finding.severity}"),
         tag("p", finding.text),
         tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix)),
+        tag("p", tag("b", "Replay: "), *with_code_spans(replay_advice(finding))),
         tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
     )
 
@@ -74,23 +65,3 @@ def _trials_section(table: TrialTable) -> Markup:
 def _list_section(title: str, entries: Iterable[Sequence[str]]) -> Markup | None:
     list_items = [tag("li", *fragments) for fragments in entries]
     return section(title, tag("ul", *list_items)) if list_items else None
-
-
-def _calls_section(result: ScanResult) -> Markup | None:
-    """Return the calls that each request makes without faults."""
-    rows = []
-    for request in result.requests:
-        label = f"{request.name} ({format_latency(request.normal_seconds * 1000)})"
-        for dependency in dict.fromkeys(call.dependency for call in request.calls):
-            calls = (
-                call.name if call.count == 1 else f"{call.name} ({call.count} times)"
-                for call in request.calls
-                if call.dependency == dependency
-            )
-            rows.append([label, dependency, ", ".join(calls)])
-    rows += [
-        ["In the background", dependency.name, ", ".join(dependency.background_calls)]
-        for dependency in result.dependencies
-        if dependency.background_calls
-    ]
-    return section("Calls without faults", data_table(["Request", "Dependency", "Calls"], rows)) if rows else None

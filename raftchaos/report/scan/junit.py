@@ -2,39 +2,24 @@
 
 There is one test case for the verdict, and one for each request, dependency and check. Names are stable, so that a CI
 server can track a case across builds. A new finding is a failure. An accepted finding, and anything that the scan did
-not reach, is skipped and never passed.
+not test, is skipped and never passed.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
-from raftchaos.model.api.scan_report import ReportedFinding, ScanReport
-from raftchaos.model.scan.results import CheckName, Need
+from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, Need, ReportedFinding, ScanReport
 from raftchaos.report.junit import ELEMENT_BY_VERDICT, build_case, build_suite, render_suites
-from raftchaos.report.scan.coverage import explain_not_reached
-from raftchaos.report.scan.findings import check_label
-
-
-class _Subject(NamedTuple):
-    """The subject of a test case. An empty field means "all"."""
-
-    check: CheckName | None
-    request: str
-    dependency: str
-
-    @property
-    def name(self) -> str:
-        check = check_label(self.check) if self.check else "all checks"
-        return f"{self.request or 'all requests'} at {self.dependency or 'all dependencies'}: {check}"
+from raftchaos.report.scan.findings import check_label, replay_advice
 
 
 def render(report: ScanReport) -> str:
     """Return an XML document with one test suite."""
     verdict_outcome = (ELEMENT_BY_VERDICT.get(report.verdict, ""), report.summary)
-    cases = [build_case("verdict", "summary", report.result.duration_seconds, verdict_outcome)]
-    for subject, outcome in sorted(_outcomes(report).items(), key=lambda entry: entry[0].name):
-        cases.append(build_case(subject.name, subject.check or "all", 0.0, outcome))
+    cases = [build_case("verdict", "summary", report.duration_seconds, verdict_outcome)]
+    for entry in report.checks:
+        outcome = _outcome(entry, report)
+        label = check_label(entry.check)
+        cases += [build_case(f"{subject}: {label}", entry.check, 0.0, outcome) for subject in entry.subjects]
     matrix = report.matrix
     matrix_lines = [
         f"{row.request} at {dependency}: {cell.text}"
@@ -48,21 +33,14 @@ def render(report: ScanReport) -> str:
     return render_suites([build_suite("scan", cases, [report.summary, *matrix_lines, *matrix.notes, *untouched_lines])])
 
 
-def _outcomes(report: ScanReport) -> dict[_Subject, tuple[str, str]]:
-    """Return the result element and the message of each case. If a case has several results, the worst one counts."""
-    result = report.result
-    outcomes = {_Subject(passed.check, passed.request, passed.dependency): ("", "") for passed in result.passed}
-    for part in result.not_reached:
-        calls = f" ({', '.join(part.calls)})" if part.calls else ""
-        message = f"Not reached{calls}: {explain_not_reached(part, result)}."
-        outcomes[_Subject(part.check, part.request, part.dependency)] = ("skipped", message)
-    findings = {finding.fingerprint: finding for finding in result.findings}
-    # The new findings are the first of the report, and must be the last to be stored.
-    for reported in reversed(report.findings):
-        finding = findings[reported.fingerprint]
-        for request in finding.requests:
-            outcomes[_Subject(finding.check, request, finding.dependency)] = _finding_outcome(reported)
-    return outcomes
+def _outcome(entry: CheckOutcome, report: ScanReport) -> tuple[str, str]:
+    """Return the result element and the message of a test case."""
+    for finding in report.findings:
+        if finding.fingerprint == entry.fingerprint:
+            return _finding_outcome(finding)
+    if entry.status is CaseStatus.PASSED:
+        return "", ""
+    return "skipped", f"Not tested: {entry.explanation}."
 
 
 def _finding_outcome(finding: ReportedFinding) -> tuple[str, str]:
@@ -70,5 +48,6 @@ def _finding_outcome(finding: ReportedFinding) -> tuple[str, str]:
         return "skipped", f"Accepted: {finding.text} {finding.accepted.reason}".strip()
     return (
         "failure",
-        f"{finding.text}\nFix: {finding.fix}\nSeverity: {finding.severity}\nFingerprint: {finding.fingerprint}",
+        f"{finding.text}\nFix: {finding.fix}\nReplay: {replay_advice(finding)}\n"
+        f"Severity: {finding.severity}\nFingerprint: {finding.fingerprint}",
     )

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.report.markdown import escape, escape_outside_code, table_lines
-from raftchaos.report.scan.summary import acceptance_notes, new_findings
+from raftchaos.report.scan.findings import acceptance_notes, new_findings, replay_advice
 
 
 def render(report: ScanReport) -> str:
@@ -20,6 +20,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
         yield from ("", f"## {number}. {escape(finding.title)} ({finding.severity})")
         yield from ("", escape(finding.text))
         yield from ("", f"**Fix:** {escape_outside_code(finding.fix)}")
+        yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
     matrix = report.matrix
     if matrix.rows:
         yield from ("", "## What each request needs", "")
@@ -32,7 +33,7 @@ def _lines(report: ScanReport) -> Iterator[str]:
         for note in report.trials.notes:
             yield from ("", escape_outside_code(note))
     yield from _list_lines("Accepted findings", map(escape, acceptance_notes(report)))
-    yield from _list_lines("Not reached", map(escape_outside_code, report.not_reached))
+    yield from _list_lines("Not tested", map(escape_outside_code, report.not_tested))
     yield from _list_lines("Not touched", map(escape_outside_code, report.untouched))
     if report.task_id:
         yield from ("", f"Task `{report.task_id}`.")

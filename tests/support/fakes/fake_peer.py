@@ -36,11 +36,11 @@ from raftchaos.model.api.access import AuditLine, IssuedToken
 from raftchaos.model.api.analytics import HealthScore
 from raftchaos.model.api.cluster import HaltAnswer, JoinAnswer, JoinBody, Quorum
 from raftchaos.model.api.faults import ActiveFault, ObservedFault
+from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.model.api.scans import ExchangeAnswer
 from raftchaos.model.api.temporary_proxies import TemporaryProxyBody
 from raftchaos.model.proxy_statistics import ProxyStatistics
 from raftchaos.model.scan.trials import Trace, TrialFault
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.events import Event
 from raftchaos.model.state.resolved import ResolvedOrchestration
 
@@ -102,7 +102,7 @@ class FakeScans:
     async def renew(self, task_id: str) -> None:
         pass
 
-    async def finish(self, task_id: str, scan: StoredScan) -> None:
+    async def finish(self, task_id: str, scan: ScanReport) -> None:
         pass
 
 

@@ -2,13 +2,24 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from raftchaos.model.scan import results
-from raftchaos.model.scan.calls import CallKind
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
-from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, Severity
-from raftchaos.model.scan.trials import TrialFault
+from raftchaos.model.api.scan_report import CaseStatus, Need, Severity
+from raftchaos.model.calls import CallKind
+from raftchaos.model.untouched import UntouchedDestination
+from raftchaos.scan import results
+from raftchaos.scan.cases import Case, Gap, Site
+from raftchaos.scan.check import Check, Evidence, Weakness
+from raftchaos.scan.checks.duplicate_write import WriteRepeated
+from raftchaos.scan.checks.isolation import OtherRequestsBlocked
+from raftchaos.scan.checks.latency_amplification import SequentialCalls
+from raftchaos.scan.checks.recovery import LaterRequestsFailed, NeverRecovered, ServiceExited
+from raftchaos.scan.checks.retry_storm import RapidRetries, RetryAfterIgnored
+from raftchaos.scan.checks.swallowed_error import FailedWriteConfirmed
+from raftchaos.scan.checks.timeout import StillWaiting
+from raftchaos.scan.checks.wrong_status import MisleadingStatus
+from raftchaos.scan.coverage import Coverage
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.registry import select_checks
 
 OK = Outcome(OutcomeKind.GOOD, 200)
 UNAVAILABLE = Outcome(OutcomeKind.BAD_STATUS, 503)
@@ -18,29 +29,31 @@ HEALTH = "GET /health"
 
 
 def finding(
-    check: CheckName,
+    check: str,
     dependency: str,
-    evidence: results.Evidence,
-    fault_type: str = "reset_peer",
+    evidence: Evidence,
     *,
     request: str = CART,
     call: str = "GET",
     severity: Severity = Severity.MEDIUM,
-    **parameters: Any,
+    cause: str = "",
 ) -> results.Finding:
-    """Return a finding whose fault affects the first call with the given name."""
-    fault = TrialFault("1", dependency, fault_type, {"call": {"name": call, "count": 1}, **parameters})
-    return results.Finding(
-        f"{check}:{dependency}", check, severity, (request,), dependency, (call,), (fault,), evidence
-    )
+    """Return the finding of a built-in check, in that check's wording."""
+    coverage = Coverage()
+    trial = Trial(request, dependency, (), Stage.SINGLE_FAILURE, call)
+    coverage.conclude(select_checks(Check, only=[check]).checks[0], trial, Weakness(severity, evidence, cause))
+    return coverage.findings([results.Dependency("payments", "http")])[0]
 
 
-TIMEOUT = finding(CheckName.TIMEOUT, "redis", results.StillWaiting(10), "blackhole")
+def untested(reason: Gap, check: str, site: Site) -> Case:
+    return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
+
+
+TIMEOUT = finding("timeout", "redis", StillWaiting(10))
 DUPLICATE_WRITE = finding(
-    CheckName.DUPLICATE_WRITE,
+    "duplicate_write",
     "payments",
-    results.WriteRepeated(2),
-    "lose_reply",
+    WriteRepeated(2),
     request=ORDER,
     call="POST /charges",
     severity=Severity.HIGH,
@@ -48,22 +61,26 @@ DUPLICATE_WRITE = finding(
 FINDINGS = (
     TIMEOUT,
     DUPLICATE_WRITE,
-    finding(CheckName.RECOVERY, "redis", results.LaterRequestsFailed(5, 0.4, UNAVAILABLE), severity=Severity.LOW),
-    finding(CheckName.RECOVERY, "postgresql", results.NeverRecovered(20, 10, UNAVAILABLE), call="SELECT carts"),
-    finding(CheckName.RECOVERY, "payments", results.ServiceExited(1), request=ORDER, call="POST /charges"),
     finding(
-        CheckName.SWALLOWED_ERROR, "postgresql", results.FailedWriteConfirmed(OK), request=ORDER, call="INSERT orders"
+        "recovery",
+        "redis",
+        LaterRequestsFailed(5, 0.4, UNAVAILABLE),
+        cause="later_requests_failed",
+        severity=Severity.LOW,
     ),
-    finding(CheckName.WRONG_STATUS, "postgresql", results.MisleadingStatus(401, 200), call="SELECT users"),
-    finding(CheckName.RETRY_STORM, "redis", results.RapidRetries(27, 0.05)),
-    finding(CheckName.RETRY_STORM, "payments", results.RetryAfterIgnored(2, 0.01), "http_error", call="GET /rates"),
-    finding(CheckName.ISOLATION, "redis", results.OtherRequestsBlocked((HEALTH,), 8, 2), "blackhole"),
     finding(
-        CheckName.LATENCY_AMPLIFICATION,
+        "recovery", "postgresql", NeverRecovered(20, 10, UNAVAILABLE), cause="never_recovered", call="SELECT carts"
+    ),
+    finding("recovery", "payments", ServiceExited(1), request=ORDER, call="POST /charges"),
+    finding("swallowed_error", "postgresql", FailedWriteConfirmed(OK), request=ORDER, call="INSERT orders"),
+    finding("wrong_status", "postgresql", MisleadingStatus(401, 200), call="SELECT users"),
+    finding("retry_storm", "redis", RapidRetries(27, 0.05)),
+    finding("retry_storm", "payments", RetryAfterIgnored(2, 0.01), call="GET /rates"),
+    finding("isolation", "redis", OtherRequestsBlocked((HEALTH,), 8, 2)),
+    finding(
+        "latency_amplification",
         "postgresql",
-        results.SequentialCalls(45, 0.02, 0.03, 0.93),
-        "latency",
-        latencyMs=20,
+        SequentialCalls(45, 0.02, 0.03, 0.93),
     ),
 )
 
@@ -85,18 +102,16 @@ RESULT = results.ScanResult(
     ),
     requests=(
         _request(CART, Need.OPTIONAL, Need.REQUIRED, Need.UNUSED),
-        _request(ORDER, Need.NOT_TRIED, Need.REQUIRED, Need.REQUIRED),
+        _request(ORDER, Need.UNKNOWN, Need.REQUIRED, Need.REQUIRED),
         _request(HEALTH, Need.UNUSED, Need.UNUSED, Need.UNUSED),
     ),
     findings=FINDINGS,
-    passed=(
-        results.PassedCheck(CheckName.TIMEOUT, CART, "postgresql"),
-        results.PassedCheck(CheckName.TIMEOUT, ORDER, "postgresql"),
+    cases=(
+        Case("timeout", Site(CART, "postgresql", "SELECT carts"), CaseStatus.PASSED),
+        Case("timeout", Site(ORDER, "postgresql", "INSERT orders"), CaseStatus.PASSED),
+        untested(Gap.CALL_NOT_HIT, "timeout", Site(ORDER, "postgresql", "COMMIT")),
     ),
-    not_reached=(
-        results.NotReached(NotReachedReason.CALL_NOT_HIT, CheckName.TIMEOUT, ORDER, "postgresql", ("COMMIT",)),
-    ),
-    untouched=(results.UntouchedDestination("api.example.com:443", "remote", 2),),
+    untouched=(UntouchedDestination("api.example.com:443", "remote", 2),),
     trials=61,
     duration_seconds=24.0,
 )

@@ -20,7 +20,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
+from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol, RecordedCalls
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.toxic import TrafficFault
 from raftchaos.proxy.runtime.data_plane import DataPlane

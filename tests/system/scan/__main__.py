@@ -28,7 +28,7 @@ def main() -> int:
         folder = Path(tempfile.mkdtemp(prefix="raftchaos-scan-"))
         headline = f"{language}, {version}"
         try:
-            result = scan_shop(folder, shop, repaired=repaired)
+            result = scan_shop(folder, shop, repaired=repaired, replays=True)
         except AssertionError as error:
             mistakes = [f"incomplete: {error}"]
         else:

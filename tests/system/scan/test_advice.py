@@ -18,8 +18,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from raftchaos.model.scan.results import Dependency
-from raftchaos.report.scan.libraries import client_advice
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.results import Dependency
 from raftchaos.testing.chaos import Chaos
 from tests.applications.installation import install_from_npm
 from tests.support.processes.cluster_driver import wait_until

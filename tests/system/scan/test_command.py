@@ -184,7 +184,7 @@ def test_a_dry_run_lists_the_operations_of_the_service_and_the_targets(project: 
     plan = project.scan(peer, "--dry-run", "--openapi", url, "--", *project.service, code=0)
     assert plan["requests"] == ["GET /account"]
     assert list(plan["targets"].values()) == [f"127.0.0.1:{project.dependency_port}"]
-    reasons = {entry["request"]: entry["reason"] for entry in plan["notReached"]}
+    reasons = {entry["request"]: entry["reason"] for entry in plan["notTested"]}
     assert reasons == {"POST /account": "writes_not_allowed", "GET /missing": "request_fails"}
 
 
@@ -204,11 +204,10 @@ def test_a_running_application_is_scanned_through_a_configured_proxy(project: Pr
     project.write_application()
     project.start(" ".join(project.service_command(proxy_port)))
     wait_until(lambda: accepts_connections(str(project.port)), 30, "the service listens")
-    files = ["--accepted", "accepted.yaml", "--update-accepted", "--save-experiments", "found", "--report", "scan.xml"]
+    files = ["--accepted", "accepted.yaml", "--update-accepted", "--report", "scan.xml"]
     report = project.scan("--timeout", "1", *files, code=0)
     fingerprints = {finding["fingerprint"] for finding in report["findings"]}
     assert "timeout:users" in fingerprints
-    assert len(list((project.folder / "found").iterdir())) == len(fingerprints)
     assert (project.folder / "scan.xml").exists()
     project.start("raftchaos peer --config chaos/peer.yaml")
     project.type(f"raftchaos status --wait --strong --peer {project.peer_address}")
@@ -245,20 +244,25 @@ def test_a_401_during_the_outage_of_an_opaque_store_is_found_among_other_traffic
     assert evidence["wrong_status"]["status"] == 401
 
 
-def test_init_scans_a_command_and_saves_experiments_that_its_next_steps_run(project: Project) -> None:
+def test_a_finding_prints_a_command_that_replays_it(project: Project, peer: str) -> None:
+    (project.folder / "start.sh").write_text(f"exec {shlex.join(project.service)}")
+    scan = f"raftchaos scan {peer} --check wrong_status --url {project.origin}/account -- sh start.sh"
+    (replay,) = re.findall("Replay: (.*)", project.type(scan, code=1))
+    assert "Wrong status" in project.type(replay, code=1)
+    project.type(replay.replace("/account", "/health"), code=4)
+
+
+def test_init_scans_a_command_and_says_how_to_scan_again(project: Project) -> None:
     options = f"--force --service {project.origin}/account --timeout 1 -o json"
     output = json.loads(project.type(f"raftchaos init {options} -- {shlex.join(project.service)}"))
-    config, application, *experiments = output["files"]
+    config, application = output["files"]
     assert (config, application) == ("chaos/peer.yaml", "chaos/application.yaml")
-    assert len(experiments) == len(output["scan"]["findings"])
+    assert output["scan"]["findings"]
     assert probe(project.port)[2] == "ConnectionRefusedError"
 
-    start_service, run_experiments, scan_again = output["commands"]
+    (scan_again,) = output["commands"]
     plan = json.loads(project.type(scan_again.replace(" -- ", " --dry-run -o json -- ")))
     assert plan["requests"] == ["GET /account"]
-    project.start(start_service)
-    wait_until(lambda: probe(project.port, "/account")[2] == 200, 30, "the service works")
-    project.type(f"{run_experiments} --dry-run")
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from raftchaos.model.scan.results import CheckName, Need, ScanResult
+from raftchaos.model.api.scan_report import Need
+from raftchaos.scan.results import ScanResult
 from raftchaos.subprocesses.ports import free_port
 from tests.support.requirements import require, require_programs
 from tests.support.services.real_servers import running_server
@@ -29,7 +30,7 @@ from tests.support.services.sample_shops.scans import find_mistakes, run_scan, r
 
 ScanAllShops = Callable[..., dict[SampleShop, ScanResult]]
 
-CHECKS_THAT_MAY_NEED_NO_TRIAL = (CheckName.DUPLICATE_WRITE, CheckName.LATENCY_AMPLIFICATION)
+CHECKS_THAT_MAY_NEED_NO_TRIAL = ("duplicate_write", "latency_amplification")
 """An idempotent write cannot be duplicated, and a request with few calls cannot amplify latency."""
 
 
@@ -77,7 +78,7 @@ def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops
             for weakness in shop.weaknesses
             if weakness.request and weakness.check not in CHECKS_THAT_MAY_NEED_NO_TRIAL
         }
-        assert expected <= {(entry.check, entry.request) for entry in result.passed}, shop.language
+        assert expected <= {(entry.check, entry.site.request) for entry in result.passed}, shop.language
 
 
 def test_a_test_command_is_scanned(tmp_path: Path) -> None:

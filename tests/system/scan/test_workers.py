@@ -15,9 +15,9 @@ import msgspec
 import psutil
 import pytest
 
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.results import NotReachedReason
-from raftchaos.model.scan.workers import WorkerTrialResult
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.results import ReportWithResult
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis
@@ -57,9 +57,11 @@ class Queue:
         assert "Traceback" not in self.errors
         return output
 
-    def counted_scan(self, mode: str, *options: str, code: int) -> tuple[ScanReport, tuple[WorkerTrialResult, ...]]:
+    def counted_scan(
+        self, mode: str, *options: str, code: int
+    ) -> tuple[ReportWithResult, tuple[WorkerTrialResult, ...]]:
         """Run a scan, and compare its counts with the files of the producer and the worker."""
-        report = msgspec.json.decode(self.scan(mode, *options, code=code), type=ScanReport)
+        report = msgspec.json.decode(self.scan(mode, *options, code=code), type=ReportWithResult)
         worker = report.result.worker
         assert worker is not None
         enqueued = (self.folder / "enqueued.log").read_text().split()
@@ -93,7 +95,7 @@ def queue(tmp_path: Path, ports: tuple[int, int]) -> Queue:
 def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue) -> None:
     report, trials = queue.counted_scan("sound", "--trial=resets", "--trial=kill", "--fault-producer", code=0)
     assert [trial.trial.name for trial in trials] == ["resets", "kill"]
-    assert not report.not_reached
+    assert not report.not_tested
 
 
 @pytest.mark.gate
@@ -130,10 +132,10 @@ def test_ctrl_c_shows_the_findings_so_far_and_leaves_nothing_running(queue: Queu
         finally:
             scan.send_signal(signal.SIGINT)
         output, _ = scan.communicate(timeout=_MAX_SCAN_SECONDS)
-    result = msgspec.json.decode(output, type=ScanReport).result
+    result = msgspec.json.decode(output, type=ReportWithResult).result
     assert [(finding.check, finding.calls) for finding in result.findings] == [("worker_exit", ("BLMOVE",))]
-    assert result.stopped_by is NotReachedReason.CANCELED
-    assert "half-open" in {entry.request for entry in result.not_reached}
+    assert result.stopped_by is Gap.CANCELED
+    assert "half-open" in {entry.request for entry in result.not_tested}
     wait_until(lambda: not queue.processes(), 30, "the worker and the producer have ended")
 
 

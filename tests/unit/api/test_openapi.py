@@ -10,12 +10,15 @@ from typing import Any
 
 import aiohttp
 import jsonschema
+import msgspec
 import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.api.routes import PREFIX, ROUTES
 from raftchaos.core.fsm import commands
 from raftchaos.model.api.faults import TOXIPROXY_RUN_PREFIX, ObservedFault
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.results import ScanResult
 from raftchaos.system.clock import SystemClock
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
@@ -58,7 +61,10 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/scans"): ("", {"name": "shop", "proxies": ["payments"], "id": "scan"}),
         ("POST", "/scans/{id}/exchange"): ("scan", {"sequence": 1, "faults": [TRIAL_FAULT]}),
         ("POST", "/scans/{id}/renew"): ("scan", None),
-        ("POST", "/scans/{id}/finish"): ("scan", {"scan": {"result": {}}}),
+        ("POST", "/scans/{id}/finish"): (
+            "scan",
+            {"scan": json.loads(msgspec.json.encode(build_scan_report(ScanResult())))},
+        ),
         ("GET", "/tasks"): ("", None),
         ("GET", "/tasks/{id}"): ("ended", None),
         ("GET", "/tasks/{id}/report"): ("ended", None),

@@ -18,7 +18,7 @@ from raftchaos.capture.process import ProcessOptions, SupervisedProcess
 from raftchaos.capture.session import Capture
 from raftchaos.client import Client
 from raftchaos.errors import NotFound
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from raftchaos.subprocesses.local_peer import PeerProcess
 from raftchaos.subprocesses.ports import free_port
 from raftchaos.testing.chaos import Chaos

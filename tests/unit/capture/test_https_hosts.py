@@ -25,7 +25,7 @@ from raftchaos.client import Client
 from raftchaos.errors import Refused, UsageError
 from raftchaos.identity.certificates import create_server_certificate
 from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.trust_stores import TrustStores, system_ca_bundles
 from raftchaos.testing.chaos import Chaos

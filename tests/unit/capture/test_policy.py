@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raftchaos.capture.policy import Destination, Program, ProxyDecision, decide
-from raftchaos.model.scan.untouched import UntouchedReason, describe_untouched
+from raftchaos.model.untouched import UntouchedReason, describe_untouched
 
 
 def program(command_line: str) -> Program:

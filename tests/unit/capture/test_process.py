@@ -12,7 +12,7 @@ import pytest
 from raftchaos.capture.messages import Route
 from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
 from raftchaos.errors import UsageError
-from raftchaos.model.scan.untouched import UntouchedReason
+from raftchaos.model.untouched import UntouchedReason
 from tests.support.processes.capture_driver import PROGRAM, GreetingServer, ProgramDriver, has_exited
 from tests.support.waiting import until
 

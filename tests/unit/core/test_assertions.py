@@ -235,15 +235,3 @@ def test_an_assertion_about_an_unknown_proxy_is_refused() -> None:
         "an assertion refers to wbe, which is not a proxy",
         "known proxies: web",
     )
-
-
-@pytest.mark.parametrize(("touched", "verdict"), [(60, "passed"), (120, "failed")])
-def test_the_calls_that_a_fault_affected_are_compared_with_the_requests_of_a_probe(touched: int, verdict: str) -> None:
-    driver = StateMachineDriver()
-    for node in driver.nodes.values():
-        node.touched = touched // len(driver.nodes)
-    shop = probe("shop", during=(ProbePhase.BEFORE, ProbePhase.AFTER))
-    assertions = (ResolvedAssertion(AssertionKind.ATTEMPTS, 1.5, "shop"),)
-    driver.accept("t", orchestration("parallel", step("one", 30), steady_state=(shop,), assertions=assertions))
-    reason = reasons.AttemptsPerRequest("shop", touched, pytest.approx(60, abs=2), 1.5)
-    assert outcome(driver.finish("t")) == (verdict, verdict == "passed", reason)

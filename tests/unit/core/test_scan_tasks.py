@@ -25,7 +25,7 @@ from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import CAPABILITIES, StateMachineDriver, orchestration
 
 SCAN = scan_experiment(ScanBody("shop", ("web",), deadline_seconds=60), "n1")
-CLEAN = ScanTally(new_findings=0, accepted_findings=0, passed_checks=3, not_reached=0, is_complete=True)
+CLEAN = ScanTally(new_findings=0, accepted_findings=0, passed_cases=3, untested_cases=0, is_complete=True)
 
 
 class ScanCluster(StateMachineDriver):
@@ -57,11 +57,11 @@ class ScanCluster(StateMachineDriver):
     ("tally", "verdict", "codes"),
     [
         (CLEAN, Verdict.PASSED, ["scanPassed"]),
-        (replace(CLEAN, passed_checks=0, accepted_findings=1), Verdict.PASSED, ["scanPassed"]),
+        (replace(CLEAN, passed_cases=0, accepted_findings=1), Verdict.PASSED, ["scanPassed"]),
         (replace(CLEAN, new_findings=1), Verdict.FAILED, ["scanFoundWeaknesses"]),
         (replace(CLEAN, new_findings=1, is_complete=False), Verdict.FAILED, ["scanFoundWeaknesses", "scanIncomplete"]),
         (replace(CLEAN, is_complete=False), Verdict.INCONCLUSIVE, ["scanIncomplete"]),
-        (replace(CLEAN, passed_checks=0, not_reached=4), Verdict.INCONCLUSIVE, ["scanTestedNothing"]),
+        (replace(CLEAN, passed_cases=0, untested_cases=4), Verdict.INCONCLUSIVE, ["scanTestedNothing"]),
     ],
 )
 def test_the_result_decides_the_verdict(tally: ScanTally, verdict: Verdict, codes: list[str]) -> None:

@@ -204,14 +204,6 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         assertions.GoodAnswerShare("shop", 60, 0.5, 0.9),
         "'shop' passed 50 % of 60 checks during the faults, expected at least 90 %",
     ),
-    (
-        assertions.AttemptsPerRequest("shop", 540, 20, 5),
-        "20 requests of 'shop' made 540 attempts that met a fault: 27.0 per request, expected fewer than 5",
-    ),
-    (
-        assertions.WritesPerRequest("shop", 40, 20, 1.5),
-        "20 requests of 'shop' made 40 writes that are not idempotent: 2.0 per request, expected fewer than 1.5",
-    ),
     (assertions.NoAnswersDuringFaults("shop"), "'shop' has no results from the time of the faults"),
     (assertions.ProbeRecovered("shop", 2.5, 5), "'shop' recovered 2.5 s after the last fault, expected within 5 s"),
     (

@@ -11,7 +11,7 @@ from raftchaos.errors import InvalidDocument, RaftchaosError
 from raftchaos.model.loader import load_documents
 from raftchaos.model.spec.write_audit import StoreUrl, parse_store_url
 from raftchaos.network.address import is_host
-from raftchaos.report.scan.accepted import parse_accepted
+from raftchaos.scan.report.accepted import parse_accepted
 
 
 @pytest.mark.parametrize(

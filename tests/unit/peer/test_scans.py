@@ -11,21 +11,24 @@ import pytest
 from raftchaos.cli.views.task import task_parts
 from raftchaos.client import Client, Credentials, ScanSession
 from raftchaos.errors import Forbidden, Halted, Refused, ScanEndCause, ScanEnded, UsageError
-from raftchaos.model.scan.results import CheckName, Finding, PassedCheck, ScanResult, Severity, StillWaiting
+from raftchaos.model.api.scan_report import AcceptedFinding, CaseStatus
 from raftchaos.model.scan.trials import TrialFault
-from raftchaos.model.scan.verdict import StoredScan
 from raftchaos.model.state.roles import Role
 from raftchaos.model.state.runs import TOUCHED_COUNTER, TRIAL_FAULTS_COUNTER
 from raftchaos.model.state.statuses import TaskStatus, Verdict
 from raftchaos.report import FORMATS, render_reports
-from raftchaos.report.scan.summary import build_scan_report
+from raftchaos.scan.cases import Case
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.results import ScanResult
 from raftchaos.subprocesses.local_peer import PeerProcess
+from tests.support.report.scan_results import RESULT, TIMEOUT
 from tests.support.services.ok_service import get_status, ok_service
 
 UNAVAILABLE = TrialFault("down", "web", "http_error", {"statusCode": 503})
 HANG = TrialFault("hang", "web", "blackhole", {"call": {"name": "GET /cart"}})
-CLEAN = ScanResult(passed=(PassedCheck(CheckName.RECOVERY, "GET /", "web"),))
-TIMEOUT = Finding("timeout:web", CheckName.TIMEOUT, Severity.MEDIUM, ("GET /",), "web", (), (HANG,), StillWaiting(10))
+CLEAN = build_scan_report(ScanResult(cases=RESULT.passed))
+FAILED_CASE = Case("timeout", TIMEOUT.site, CaseStatus.FINDING, fingerprints=(TIMEOUT.fingerprint,))
+FAILED = build_scan_report(ScanResult(findings=(TIMEOUT,), cases=(FAILED_CASE,)))
 
 
 @pytest.fixture(scope="module")
@@ -73,27 +76,26 @@ async def end_cause(session: ScanSession) -> ScanEndCause:
 
 
 async def test_a_scan_injects_records_and_stores_its_result(client: Client, web: str) -> None:
-    result = ScanResult(findings=(TIMEOUT,))
     async with await client.start_scan(["web"], "shop") as session:
         await session.exchange([UNAVAILABLE])
         assert await get_status(web) == 503
         trace = await session.exchange([UNAVAILABLE])
         assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
         assert trace.affected == {"down": 1}
-        task = await session.finish(result)
+        task = await session.finish(FAILED)
     assert (task.status, task.verdict, session.end_error) == (TaskStatus.COMPLETED, Verdict.FAILED, None)
     assert await get_status(web) == 200
-    assert (await client.task(task.id)).scan == StoredScan(result)
-    assert (await client.report(task.id, anomalies=False)).task.scan == StoredScan(result)
+    assert (await client.task(task.id)).scan == FAILED
+    assert (await client.report(task.id, anomalies=False)).task.scan == FAILED
     with pytest.raises(Refused):
         await client.rerun(task.id)
 
 
 async def test_the_report_of_a_scan_shows_its_findings(client: Client, web: str) -> None:
     async with await client.start_scan(["web"]) as session:
-        task = await session.finish(ScanResult(findings=(TIMEOUT,)))
+        task = await session.finish(FAILED)
     report = await client.report(task.id, anomalies=False)
-    assert report.scan == build_scan_report(ScanResult(findings=(TIMEOUT,)), task.id)
+    assert report.scan == FAILED
     (finding,) = report.scan.findings
     for form in FORMATS:
         assert finding.text in render_reports(report, form=form)
@@ -111,7 +113,9 @@ async def test_a_temporary_proxy_joins_the_scan_of_its_owner(client: Client) -> 
         trace = await session.exchange([TrialFault("down", proxy.name, "http_error", {"statusCode": 503})])
         assert [call.name for call in trace.calls] == ["connect", "GET /cart"]
         assert await get_status(proxy.listen) == 503
-        task = await session.finish(ScanResult(findings=(TIMEOUT,)), accepted={TIMEOUT.fingerprint})
+        task = await session.finish(
+            build_scan_report(ScanResult(findings=(TIMEOUT,)), accepted=[AcceptedFinding(TIMEOUT.fingerprint)])
+        )
     assert task.verdict is Verdict.PASSED
 
 

@@ -12,7 +12,7 @@ from pamqp import commands
 from pamqp.commands import Basic, Channel, Connection, Queue, Tx
 from pamqp.header import ContentHeader
 
-from raftchaos.model.scan.calls import CallOutcome
+from raftchaos.model.calls import CallOutcome
 from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Reset

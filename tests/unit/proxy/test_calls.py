@@ -10,9 +10,9 @@ from pamqp.commands import Basic
 
 from raftchaos import limits
 from raftchaos.errors import RaftchaosError
+from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.model.faults.proxy import PROXY_FAULTS
-from raftchaos.model.scan.calls import Call, CallKind, CallOutcome, CallProtocol
-from raftchaos.model.state.coverage import UNSAFE_WRITES_COUNTER, Coverage, Miss, MissCause
+from raftchaos.model.state.coverage import Coverage, Miss, MissCause
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Close, Reset
 from raftchaos.proxy.engine.toxic import TrafficFault
@@ -497,30 +497,3 @@ def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_ide
 )
 def test_http_names_have_no_values(path: str, expected: str) -> None:
     assert http_call_name("GET", path) == f"GET {expected}"
-
-
-@pytest.mark.parametrize(
-    ("line", "keys", "expected"),
-    [("POST /charges", "", 2), ("POST /charges", "aa", 1), ("POST /charges", "ab", 2), ("PUT /charges/1", "", 0)],
-)
-def test_lose_reply_counts_the_writes_whose_repetition_does_harm(line: str, keys: str, expected: int) -> None:
-    lose_reply = fault("lose_reply")
-    for headers in [[f"Idempotency-Key: {key}"] for key in keys] or [[], []]:
-        driver = HTTP.connect(lose_reply)
-        driver.client(http_request(line, *headers))
-        driver.service(HTTP_OK)
-    assert lose_reply.effect.report().get(UNSAFE_WRITES_COUNTER, 0) == expected
-
-
-@pytest.mark.parametrize(("changed_rows", "expected"), [(b"1", 1), (b"0", 0)])
-def test_lose_reply_counts_a_commit_only_if_it_stores_a_write(changed_rows: bytes, expected: int) -> None:
-    lose_reply = fault("lose_reply", call={"name": "COMMIT"})
-    driver = POSTGRESQL.connect(lose_reply)
-    for sql, command_tag, transaction_status in (
-        (b"BEGIN", b"BEGIN", b"T"),
-        (b"INSERT INTO orders SELECT * FROM carts", b"INSERT 0 " + changed_rows, b"T"),
-        (b"COMMIT", b"COMMIT", b"I"),
-    ):
-        driver.client(postgresql_message(b"Q", sql + b"\0"))
-        driver.service(postgresql_message(b"C", command_tag + b"\0") + postgresql_message(b"Z", transaction_status))
-    assert lose_reply.effect.report().get(UNSAFE_WRITES_COUNTER, 0) == expected

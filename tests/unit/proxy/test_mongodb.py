@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from raftchaos import limits
 from raftchaos.core.ports.proxy_spec import ProxySpec
-from raftchaos.model.scan.calls import CallKind
+from raftchaos.model.calls import CallKind
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.calls.recorder import CallRecorder
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM

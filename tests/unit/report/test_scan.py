@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from typing import get_args
 
 import pytest
 from junitparser import JUnitXml
@@ -11,16 +10,25 @@ from msgspec.structs import replace
 
 from raftchaos.cli.views.markup import render_markup
 from raftchaos.cli.views.scan import TEXT_WIDTH, scan_display, scan_parts
-from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
-from raftchaos.model.scan import progress, results
-from raftchaos.model.scan.results import CheckName, Dependency, NotReached, NotReachedReason, ScanResult
+from raftchaos.model.api.scan_report import AcceptedFinding, CaseStatus, ScanReport
 from raftchaos.model.state.statuses import Verdict
+from raftchaos.model.untouched import UntouchedDestination
 from raftchaos.report import render_reports
-from raftchaos.report.scan.libraries import client_advice
-from raftchaos.report.scan.summary import build_scan_report
-from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding
+from raftchaos.scan import progress, results
+from raftchaos.scan.cases import Case, Gap, Site
+from raftchaos.scan.checks.duplicate_write import WriteRepeated
+from raftchaos.scan.checks.timeout import StillWaiting
+from raftchaos.scan.checks.wrong_status import MisleadingStatus
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.summary import build_scan_report, with_result
+from raftchaos.scan.results import Dependency, ScanResult
+from tests.support.report.scan_results import DUPLICATE_WRITE, FINDINGS, RESULT, TIMEOUT, finding, untested
 
-TWO_FINDINGS = replace(RESULT, findings=(TIMEOUT, DUPLICATE_WRITE))
+FAILED_CASES = [
+    Case(each.check, each.site, CaseStatus.FINDING, fingerprints=(each.fingerprint,))
+    for each in (TIMEOUT, DUPLICATE_WRITE)
+]
+TWO_FINDINGS = replace(RESULT, findings=(TIMEOUT, DUPLICATE_WRITE), cases=(*RESULT.cases, *FAILED_CASES))
 HOSTILE = "<script>x</script>[red]|`\x1b[2J\n# y"
 
 
@@ -34,7 +42,6 @@ def junit_results(report: ScanReport) -> dict[str, str]:
 
 
 def test_every_kind_of_evidence_is_worded() -> None:
-    assert {type(example.evidence) for example in FINDINGS} == set(get_args(results.Evidence)) - {results.FailedTrials}
     texts = {
         reported.fingerprint: reported.text.replace("\xa0", " ") for reported in build_scan_report(RESULT).findings
     }
@@ -43,14 +50,16 @@ def test_every_kind_of_evidence_is_worded() -> None:
 
 
 def test_a_request_that_is_not_a_method_and_a_path_is_quoted() -> None:
-    (reported,) = build_scan_report(replace(RESULT, findings=(replace(TIMEOUT, requests=("notes",)),))).findings
+    (reported,) = build_scan_report(
+        replace(RESULT, findings=(finding("timeout", "redis", StillWaiting(10), request="notes"),))
+    ).findings
     assert reported.text.startswith('"notes" was')
 
 
-@pytest.mark.parametrize("reason", NotReachedReason)
-def test_every_reason_for_not_reaching_something_is_worded(reason: NotReachedReason) -> None:
-    result = replace(RESULT, not_reached=(NotReached(reason, request="GET /a"), NotReached(reason, request="GET /b")))
-    (sentence,) = build_scan_report(result).not_reached
+@pytest.mark.parametrize("reason", Gap)
+def test_every_reason_for_not_reaching_something_is_worded(reason: Gap) -> None:
+    result = replace(RESULT, cases=tuple(untested(reason, "timeout", Site(name)) for name in ("GET /a", "GET /b")))
+    (sentence,) = build_scan_report(result).not_tested
     assert "GET /a, GET /b" in sentence
 
 
@@ -60,7 +69,7 @@ def test_every_reason_for_not_reaching_something_is_worded(reason: NotReachedRea
         (TWO_FINDINGS, [TIMEOUT], Verdict.FAILED),
         (TWO_FINDINGS, [TIMEOUT, DUPLICATE_WRITE], Verdict.PASSED),
         (replace(RESULT, findings=()), [TIMEOUT], Verdict.PASSED),
-        (replace(RESULT, findings=(), stopped_by=NotReachedReason.OUT_OF_TIME), [], Verdict.INCONCLUSIVE),
+        (replace(RESULT, findings=(), stopped_by=Gap.OUT_OF_TIME), [], Verdict.INCONCLUSIVE),
         (ScanResult(), [], Verdict.INCONCLUSIVE),
     ],
 )
@@ -103,12 +112,27 @@ def test_junit_never_passes_what_was_accepted_or_only_partly_reached() -> None:
 
 
 def test_the_json_form_keeps_its_documented_fields() -> None:
-    document = json.loads(render_reports(build_scan_report(TWO_FINDINGS, "scan-1"), form="json"))
-    assert (document["formatVersion"], document["taskId"], document["verdict"]) == (1, "scan-1", "failed")
+    document = json.loads(
+        render_reports(with_result(build_scan_report(TWO_FINDINGS, "scan-1"), TWO_FINDINGS), form="json")
+    )
+    assert (document["formatVersion"], document["taskId"], document["verdict"]) == (2, "scan-1", "failed")
     assert [reported["severity"] for reported in document["findings"]] == ["high", "medium"]
-    assert document["findings"][0].keys() == {"fingerprint", "check", "severity", "title", "text", "fix", "accepted"}
+    assert document["findings"][0].keys() == {
+        "fingerprint",
+        "check",
+        "severity",
+        "title",
+        "text",
+        "fix",
+        "replay",
+        "accepted",
+    }
     assert [cell["need"] for cell in document["matrix"]["rows"][0]["cells"]] == ["optional", "required", "unused"]
-    assert document["result"]["findings"][0]["evidence"] == {"code": "still_waiting", "waitedSeconds": 10}
+    assert document["result"]["findings"][0]["evidence"] == {
+        "code": "still_waiting",
+        "waitedSeconds": 10,
+        "isConnecting": False,
+    }
 
 
 def test_the_terminal_output_fits_80_columns_however_many_dependencies_there_are() -> None:
@@ -123,9 +147,12 @@ def test_text_from_the_service_is_escaped_in_every_format() -> None:
     result = ScanResult(
         dependencies=(Dependency(HOSTILE, "http", HOSTILE, (HOSTILE,)),),
         requests=(replace(RESULT.requests[0], name=HOSTILE),),
-        findings=(finding(CheckName.TIMEOUT, HOSTILE, results.StillWaiting(1), request=HOSTILE, call=HOSTILE),),
-        not_reached=(NotReached(NotReachedReason.CALL_NOT_HIT, None, HOSTILE, HOSTILE, (HOSTILE,)),),
-        untouched=(results.UntouchedDestination(HOSTILE, "remote"),),
+        findings=(finding("timeout", HOSTILE, StillWaiting(1), request=HOSTILE, call=HOSTILE),),
+        cases=(
+            untested(Gap.CALL_NOT_HIT, "recovery", Site(HOSTILE, HOSTILE, HOSTILE)),
+            Case("timeout", Site(HOSTILE, HOSTILE), CaseStatus.FINDING, fingerprints=(f"timeout:{HOSTILE}",)),
+        ),
+        untouched=(UntouchedDestination(HOSTILE, "remote"),),
     )
     report = build_scan_report(result)
     assert "<script>x" not in render_reports(report, form="html")
@@ -142,56 +169,49 @@ def test_the_targets_are_shown_before_the_first_fault(capsys: pytest.CaptureFixt
     with scan_display(lambda: {"redis": "127.0.0.1:6379"}, lambda: RESULT.untouched) as display:
         display.update(progress.LearningFinished(RESULT.dependencies, RESULT.requests))
         target_text = capsys.readouterr().err
-        display.update(progress.TrialStarted(CheckName.TIMEOUT, "GET /cart", "redis", "GET", 0, 9))
+        display.update(progress.TrialStarted(TIMEOUT.site, ("timeout",), 0, 9))
         display.update(progress.FindingConfirmed(TIMEOUT))
     assert all(text in target_text for text in ("127.0.0.1:6379", "payments", "api.example.com:443"))
     assert "redis" in capsys.readouterr().err
 
 
 def test_the_random_ports_of_a_test_command_do_not_hide_a_remote_destination() -> None:
-    own_ports = [results.UntouchedDestination(f"127.0.0.1:{port}", "ownProcess") for port in range(40_000, 40_020)]
-    remote = results.UntouchedDestination("api.example.com:443", "remote")
+    own_ports = [UntouchedDestination(f"127.0.0.1:{port}", "ownProcess") for port in range(40_000, 40_020)]
+    remote = UntouchedDestination("api.example.com:443", "remote")
     first, second = build_scan_report(replace(RESULT, untouched=(*own_ports, remote))).untouched
     assert first.startswith(remote.address)
     assert second.startswith(own_ports[0].address)
 
 
 @pytest.mark.parametrize(
-    ("untouched", "not_reached", "verdict"),
+    ("untouched", "gap", "verdict"),
     [
-        ("remote", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.PASSED),
-        ("noProxy", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.INCONCLUSIVE),
-        ("notRedirectable", NotReachedReason.NO_INDEPENDENT_REQUEST, Verdict.INCONCLUSIVE),
-        ("remote", NotReachedReason.FAULT_REFUSED, Verdict.INCONCLUSIVE),
+        ("remote", Gap.NOT_CONCURRENT, Verdict.PASSED),
+        ("noProxy", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
+        ("notRedirectable", Gap.NOT_CONCURRENT, Verdict.INCONCLUSIVE),
+        ("remote", Gap.FAULT_REFUSED, Verdict.INCONCLUSIVE),
     ],
 )
-def test_a_dependency_that_missed_its_faults_prevents_a_pass(
-    untouched: str, not_reached: NotReachedReason, verdict: Verdict
-) -> None:
+def test_a_dependency_that_missed_its_faults_prevents_a_pass(untouched: str, gap: Gap, verdict: Verdict) -> None:
     result = ScanResult(
-        passed=RESULT.passed,
-        untouched=(results.UntouchedDestination("db:5432", untouched),),
-        not_reached=(NotReached(not_reached, CheckName.ISOLATION, "GET /cart", "redis"),),
+        untouched=(UntouchedDestination("db:5432", untouched),),
+        cases=(*RESULT.passed, untested(gap, "isolation", TIMEOUT.site)),
     )
     assert build_scan_report(result).verdict is verdict
 
 
-def test_parts_that_were_not_reached_are_merged_only_into_true_combinations() -> None:
-    parts = [
-        (CheckName.TIMEOUT, "POST /a", "db"),
-        (CheckName.ISOLATION, "GET /b", "redis"),
-        (CheckName.ISOLATION, "GET /c", "redis"),
+def test_the_summary_gives_the_tested_share_and_the_largest_gap_comes_first() -> None:
+    hidden = [untested(Gap.ENCRYPTED, "duplicate_write", Site(f"POST /{path}", "db", "exchange")) for path in "ab"]
+    report = build_scan_report(ScanResult(cases=(*RESULT.cases, *hidden)))
+    assert "Tested 2 of 5 cases (40\xa0%)" in report.summary
+    assert [sentence.partition(":")[0] for sentence in report.not_tested] == [
+        "2 cases of duplicate write for POST /a, POST /b at db (exchange)",
+        "1 case of timeout for POST /orders at postgresql (COMMIT)",
     ]
-    result = ScanResult(not_reached=tuple(NotReached(NotReachedReason.SIMILAR_FINDING, *part) for part in parts))
-    scopes = [sentence.partition(":")[0] for sentence in build_scan_report(result).not_reached]
-    assert scopes == ["Timeout for POST /a at db", "Isolation for GET /b, GET /c at redis"]
 
 
 def test_findings_with_different_causes_have_different_titles() -> None:
-    statuses = [
-        replace(TIMEOUT, check=CheckName.WRONG_STATUS, evidence=results.MisleadingStatus(status, 200))
-        for status in (302, 403)
-    ]
-    writes = [replace(DUPLICATE_WRITE, fingerprint=f"duplicate_write:payments:POST /{path}") for path in "ab"]
+    statuses = [finding("wrong_status", "redis", MisleadingStatus(status, 200)) for status in (302, 403)]
+    writes = [finding("duplicate_write", "payments", WriteRepeated(2), cause=f"POST /{path}") for path in "ab"]
     report = build_scan_report(replace(RESULT, findings=(*statuses, *writes)))
     assert len({reported.title for reported in report.findings}) == 4

@@ -6,8 +6,10 @@ import dataclasses
 
 import pytest
 
-from raftchaos.core.scan import faults
-from raftchaos.core.scan.checks import (
+from raftchaos.model.calls import CallOutcome, CallProtocol
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Weakness
+from raftchaos.scan.checks import (
     duplicate_write,
     isolation,
     latency_amplification,
@@ -17,15 +19,17 @@ from raftchaos.core.scan.checks import (
     timeout,
     wrong_status,
 )
-from raftchaos.core.scan.trials import Observation, Recovery, Response, Stage, Trial
-from raftchaos.model.scan import results
-from raftchaos.model.scan.calls import CallOutcome
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History, Recovery, Response
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.trials import Stage, Trial
 from tests.support.scan_traces import REJECTED, RESET, bad, call, good, in_sequence, knowledge_of, profile
 
 NO_RESPONSE = Outcome(OutcomeKind.NO_RESPONSE)
 QUERY = call("postgresql", "SELECT carts")
 CART = profile("GET /cart", [QUERY])
+SWALLOWED = swallowed_error.FailedWriteConfirmed(good(201))
+UNDECIDED = swallowed_error.MAY_BE_BEST_EFFORT
 HEALTH = profile("GET /health", [])
 
 
@@ -43,21 +47,21 @@ def transaction(**commit_fields):
 
 
 def planned(check, request, knowledge=None):
-    """Return a check's trials for all dependencies of a request."""
+    """Return a check's trials for all calls of a request."""
     knowledge = knowledge or knowledge_of(request)
-    plans = [check.plan(request, dependency, knowledge) for dependency in request.dependencies]
-    return [item for plan in plans for item in plan if isinstance(item, Trial)]
+    plans = [check.plan(request, each, knowledge) for each in request.all_calls.values()]
+    return list({item.key: item for plan in plans for item in plan if isinstance(item, Trial)}.values())
 
 
 def evidence(check, request, trial, outcome=None, seconds=0.01, knowledge=None, **fields):
-    observation = Observation(trial, outcome or request.outcome, seconds, took_effect=True, **fields)
-    weakness = check.judge(observation, request, knowledge or knowledge_of(request))
-    return weakness and weakness.evidence
+    history = History(trial, outcome or request.outcome, seconds, took_effect=True, **fields)
+    judgment = check.judge(history, request, knowledge or knowledge_of(request))
+    return judgment.evidence if isinstance(judgment, Weakness) else judgment
 
 
 @pytest.mark.parametrize(
     ("outcome", "seconds", "expected"),
-    [(NO_RESPONSE, 10.1, results.StillWaiting(10.1)), (NO_RESPONSE, 2, None), (bad(), 9, None)],
+    [(NO_RESPONSE, 10.1, timeout.StillWaiting(10.1)), (NO_RESPONSE, 2, Gap.NO_OUTCOME), (bad(), 9, None)],
 )
 def test_timeout(outcome, seconds, expected):
     (trial,) = planned(timeout, CART)
@@ -76,9 +80,9 @@ def test_a_slow_command_lacks_a_timeout_only_if_its_call_is_pending(has_pending_
 @pytest.mark.parametrize(("attempts", "hangs"), [(4, True), (2, False)])
 def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
     knowledge = knowledge_of(CART)
-    knowledge.remember(Observation(planned(timeout, CART)[0], good(), 3.0, took_effect=True))
+    knowledge.remember(History(planned(timeout, CART)[0], good(), 3.0, took_effect=True))
     failures = in_sequence([sql("SELECT carts", **RESET)] * attempts)
-    knowledge.remember(Observation(faults.outage(CART, ["postgresql"]), bad(), 0.1, took_effect=True, calls=failures))
+    knowledge.remember(History(faults.outage(CART, ["postgresql"]), bad(), 0.1, took_effect=True, calls=failures))
     assert (faults.hang(CART, "postgresql") in planned(timeout, CART, knowledge)) is hangs
 
 
@@ -86,11 +90,11 @@ def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
     ("aftermath", "expected"),
     [
         (Recovery(0.1, 2, bad()), None),
-        (Recovery(1.0, 5, bad()), results.LaterRequestsFailed(5, 1.0, bad())),
-        (Recovery(10.0, 40, bad(), succeeds=False), results.NeverRecovered(40, 10.0, bad())),
-        (Recovery(1.0, 4, bad(), succeeds=False), None),
-        (Recovery(10.0, is_disconnected=True), results.NeverRecovered(0, 10.0, good())),
-        (Recovery(succeeds=False, exit_code=1), results.ServiceExited(1)),
+        (Recovery(1.0, 5, bad()), recovery.LaterRequestsFailed(5, 1.0, bad())),
+        (Recovery(10.0, 40, bad(), succeeds=False), recovery.NeverRecovered(40, 10.0, bad())),
+        (Recovery(1.0, 4, bad(), succeeds=False), Gap.SIMILAR_FINDING),
+        (Recovery(10.0, is_disconnected=True), recovery.NeverRecovered(0, 10.0, good())),
+        (Recovery(succeeds=False, exit_code=1), recovery.ServiceExited(1)),
     ],
 )
 def test_recovery(aftermath, expected):
@@ -102,31 +106,33 @@ def test_a_client_that_keeps_a_silent_connection_must_replace_it(calls, is_stuck
     knowledge = knowledge_of(CART)
     trial = faults.half_open(CART, "postgresql")
     assert trial not in planned(recovery, CART, knowledge)
-    knowledge.remember(Observation(planned(timeout, CART)[0], bad(), 1.0, took_effect=True, has_pending_call=True))
+    knowledge.remember(History(planned(timeout, CART)[0], bad(), 1.0, took_effect=True, has_pending_call=True))
     assert trial in planned(recovery, CART, knowledge)
     result = evidence(recovery, CART, trial, bad(), 10.0, calls=calls, failed_sends=9)
-    assert result == (results.NeverRecovered(9, 10.0, bad()) if is_stuck else None)
+    assert result == (recovery.NeverRecovered(9, 10.0, bad(), fault_type="half_open") if is_stuck else None)
 
 
 def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
-    observation = Observation(
-        planned(recovery, CART)[0], bad(), 0.1, took_effect=True, recovery=Recovery(2.0, 9, bad())
-    )
-    assert recovery.judge(observation, CART, knowledge_of(CART)).grace_seconds > 2.0
+    history = History(planned(recovery, CART)[0], bad(), 0.1, took_effect=True, recovery=Recovery(2.0, 9, bad()))
+    assert recovery.judge(history, CART, knowledge_of(CART)).grace_seconds > 2.0
 
 
 @pytest.mark.parametrize(
     ("normal", "observed", "expected"),
     [
-        pytest.param([charge()], [charge(**RESET), charge()], results.WriteRepeated(2), id="repeated"),
-        pytest.param([charge()], [charge(**RESET), charge(digest="new")], results.WriteRepeated(2), id="new content"),
+        pytest.param([charge()], [charge(**RESET), charge()], duplicate_write.WriteRepeated(2), id="repeated"),
+        pytest.param(
+            [charge()], [charge(**RESET), charge(digest="new")], duplicate_write.WriteRepeated(2), id="new content"
+        ),
         pytest.param(
             [charge()],
             [charge(idempotency_key_digest="a", **RESET), charge(idempotency_key_digest="b")],
-            results.WriteRepeated(2, has_changed_key=True),
+            duplicate_write.WriteRepeated(2, has_changed_key=True),
             id="new key",
         ),
-        pytest.param(transaction(), transaction(**RESET) + transaction(), results.WriteRepeated(2), id="transaction"),
+        pytest.param(
+            transaction(), transaction(**RESET) + transaction(), duplicate_write.WriteRepeated(2), id="transaction"
+        ),
         pytest.param(
             [charge()],
             [charge(idempotency_key_digest="a", **RESET), charge(idempotency_key_digest="a")],
@@ -155,59 +161,72 @@ def test_duplicate_write(normal, observed, expected):
     assert evidence(duplicate_write, request, trial, calls=in_sequence(observed)) == expected
 
 
+def test_no_reply_is_lost_if_a_repetition_is_harmless():
+    assert planned(duplicate_write, profile("POST /orders", [call("redis", "SET")])) == []
+
+
 @pytest.mark.parametrize(
-    ("name", "write"),
+    ("name", "dependency", "call_name"),
     [
-        ("POST /orders", call("redis", "SET")),
-        ("POST /orders", call("payments", "POST /products/_search")),
-        ("GET /rates", charge()),
+        ("POST /orders", "payments", "POST /products/_search"),
+        ("GET /rates", "payments", "POST /charges"),
+        ("POST /orders", "redis", "EVAL"),
+        ("POST /orders", "postgresql", "CALL pay"),
     ],
 )
-def test_no_reply_is_lost_if_a_repetition_is_harmless(name, write):
-    assert planned(duplicate_write, profile(name, [write])) == []
+def test_a_call_that_may_write_passes_only_if_it_is_not_repeated(name, dependency, call_name):
+    request = profile(name, [call(dependency, call_name)])
+    (trial,) = planned(duplicate_write, request)
+    calls = in_sequence([call(dependency, call_name, **RESET), call(dependency, call_name)])
+    assert evidence(duplicate_write, request, trial, bad(), calls=calls[:1]) is None
+    assert evidence(duplicate_write, request, trial, calls=calls) == duplicate_write.MAY_BE_REPEATABLE
+
+
+@pytest.mark.parametrize("check", [duplicate_write, swallowed_error])
+def test_tls_is_named_if_it_hides_the_writes(check):
+    request = profile("POST /orders", [QUERY, sql("exchange", protocol=CallProtocol.TLS)])
+    assert list(check.plan(request, request.calls[1], knowledge_of(request))) == [Gap.ENCRYPTED]
 
 
 @pytest.mark.parametrize(
-    ("normal", "observed", "is_swallowed"),
+    ("normal", "observed", "expected"),
     [
-        pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET)], True, id="only write"),
-        pytest.param(transaction(), transaction(**RESET), True, id="commit"),
-        pytest.param([call("redis", "HSET")], [call("redis", "HSET", **RESET)], True, id="only store"),
+        pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET)], SWALLOWED, id="only write"),
+        pytest.param(transaction(), transaction(**RESET), SWALLOWED, id="commit"),
+        pytest.param([call("redis", "HSET")], [call("redis", "HSET", **RESET)], SWALLOWED, id="only store"),
         pytest.param(
             [sql("UPDATE users"), sql("INSERT orders")],
             [sql("UPDATE users"), sql("INSERT orders", **RESET)],
-            True,
+            SWALLOWED,
             id="first insert",
         ),
         pytest.param(
             [sql("UPDATE users"), sql("INSERT orders")],
             [sql("UPDATE users", **RESET), sql("INSERT orders")],
-            False,
+            UNDECIDED,
             id="last seen",
         ),
-        pytest.param(
-            [sql("INSERT orders")], [sql("INSERT orders", **RESET), sql("INSERT orders")], False, id="retried"
-        ),
-        pytest.param([charge()], [charge(**RESET), call("redis", "LPUSH")], False, id="queued instead"),
+        pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET), sql("INSERT orders")], None, id="retried"),
+        pytest.param([charge()], [charge(**RESET), call("redis", "LPUSH")], UNDECIDED, id="queued instead"),
         pytest.param(
             [sql("INSERT orders"), call("redis", "HSET")],
             [sql("INSERT orders"), call("redis", "HSET", **RESET)],
-            False,
+            UNDECIDED,
             id="cache",
         ),
         pytest.param(
             [sql("INSERT audit_log"), sql("INSERT orders")],
             [sql("INSERT audit_log", **RESET), sql("INSERT orders")],
-            False,
+            UNDECIDED,
             id="audit log",
         ),
     ],
 )
-def test_swallowed_error(normal, observed, is_swallowed):
+def test_swallowed_error(normal, observed, expected):
     request = profile("POST /orders", normal, status=201)
     trial = planned(swallowed_error, request)[0]
     result = evidence(swallowed_error, request, trial, calls=in_sequence(observed))
-    assert result == (results.FailedWriteConfirmed(good(201)) if is_swallowed else None)
+    assert result == expected
 
 
 @pytest.mark.parametrize(("outcome_of_reset", "is_swallowed"), [(bad(), True), (good(201), False)])
@@ -215,25 +234,36 @@ def test_an_ignored_status_is_swallowed_only_if_the_call_is_not_best_effort(outc
     request = profile("POST /orders", [sql("INSERT orders"), charge()], status=201)
     knowledge = knowledge_of(request)
     reset, error = faults.lasting_failures(request, request.calls[1])
-    knowledge.remember(Observation(reset, outcome_of_reset, 0.1, took_effect=True))
+    knowledge.remember(History(reset, outcome_of_reset, 0.1, took_effect=True))
     calls = in_sequence([sql("INSERT orders"), charge(**REJECTED)])
-    assert bool(evidence(swallowed_error, request, error, knowledge=knowledge, calls=calls)) is is_swallowed
+    assert evidence(swallowed_error, request, error, knowledge=knowledge, calls=calls) == (
+        SWALLOWED if is_swallowed else UNDECIDED
+    )
 
 
-@pytest.mark.parametrize(("name", "status"), [("GET /orders", 200), ("POST /search", 200), ("POST /orders", 202)])
-def test_a_request_that_confirms_no_write_cannot_swallow_one(name, status):
-    assert planned(swallowed_error, profile(name, [sql("UPDATE users")], status)) == []
+def test_a_request_that_only_promises_a_write_cannot_swallow_one():
+    assert planned(swallowed_error, profile("POST /orders", [sql("UPDATE users")], 202)) == []
+
+
+@pytest.mark.parametrize(("name", "expected"), [("POST /graphql", SWALLOWED), ("GET /orders", UNDECIDED)])
+def test_the_calls_decide_whether_a_request_writes(name, expected):
+    request = profile(name, [sql("INSERT orders")], 201)
+    calls = in_sequence([sql("INSERT orders", **RESET)])
+    assert evidence(swallowed_error, request, planned(swallowed_error, request)[0], calls=calls) == expected
 
 
 def test_a_write_that_reading_requests_make_too_is_not_essential():
     request = profile("POST /report", [sql("UPDATE users")])
-    assert planned(swallowed_error, request, knowledge_of(request, profile("GET /me", [sql("UPDATE users")]))) == []
+    knowledge = knowledge_of(request, profile("GET /me", [sql("UPDATE users")]))
+    trial = planned(swallowed_error, request)[0]
+    calls = in_sequence([sql("UPDATE users", **RESET)])
+    assert evidence(swallowed_error, request, trial, knowledge=knowledge, calls=calls) == UNDECIDED
 
 
 @pytest.mark.parametrize(("status", "is_wrong"), [(401, True), (302, True), (404, True), (429, False), (503, False)])
 def test_wrong_status(status, is_wrong):
-    (trial,) = planned(wrong_status, CART)
-    expected = results.MisleadingStatus(status, 200) if is_wrong else None
+    trial = planned(wrong_status, CART)[-1]
+    expected = wrong_status.MisleadingStatus(status, 200) if is_wrong else None
     assert evidence(wrong_status, CART, trial, bad(status)) == expected
 
 
@@ -260,7 +290,7 @@ def on_new_connections(count):
 )
 def test_retry_storm(calls, is_storm):
     result = evidence(retry_storm, CART, planned(retry_storm, CART)[0], calls=calls)
-    assert isinstance(result, results.RapidRetries) is is_storm
+    assert isinstance(result, retry_storm.RapidRetries) is is_storm
 
 
 def test_many_calls_that_each_fail_once_are_no_storm():
@@ -274,7 +304,7 @@ def test_retry_after(pause, is_ignored):
     request = profile("POST /orders", [charge()])
     (trial,) = (trial for trial in planned(retry_storm, request) if trial.stage is Stage.SINGLE_FAILURE)
     calls = in_sequence([charge(status=429, **REJECTED), charge()], pause)
-    assert isinstance(evidence(retry_storm, request, trial, calls=calls), results.RetryAfterIgnored) is is_ignored
+    assert isinstance(evidence(retry_storm, request, trial, calls=calls), retry_storm.RetryAfterIgnored) is is_ignored
 
 
 def test_isolation():
@@ -286,9 +316,9 @@ def test_isolation():
     assert blocked.blocked_requests == ("GET /health",)
 
 
-def test_isolation_is_not_reached_without_a_bystander():
-    plan = isolation.plan(CART, "postgresql", knowledge_of(CART))
-    assert list(plan) == [results.NotReachedReason.NO_INDEPENDENT_REQUEST]
+def test_isolation_is_not_tested_without_a_bystander():
+    plan = isolation.plan(CART, CART.calls[0], knowledge_of(CART))
+    assert list(plan) == [isolation.NO_INDEPENDENT_REQUEST]
 
 
 @pytest.mark.parametrize(
@@ -323,3 +353,8 @@ def test_the_timeout_check_of_a_command_goes_beyond_the_call_of_its_fixture():
     calls = in_sequence([sql("INSERT carts"), QUERY])
     command = dataclasses.replace(profile("pytest", calls), is_concurrent=False)
     assert [trial.call for trial in planned(timeout, command)] == ["INSERT carts", "SELECT carts"]
+
+
+def test_every_call_of_a_request_is_held():
+    names = [f"SELECT {table}" for table in "abcdefghij"]
+    assert [trial.call for trial in planned(timeout, profile("GET /page", list(map(sql, names))))] == names

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from raftchaos.errors import UsageError
-from raftchaos.scan.command import shorten_log
-from raftchaos.scan.targets import check_clock
+from raftchaos.scan.dependencies import check_clock
+from raftchaos.scan.targets.process import shorten_log
 from raftchaos.scan.tracer import now
 
 

@@ -14,11 +14,16 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 
 from raftchaos.model.loader import load_documents
-from raftchaos.model.scan.outcomes import OutcomeKind
 from raftchaos.model.spec.documents import Application
-from raftchaos.scan import readiness
-from raftchaos.scan.http_requests import HttpScanRequest, create_http_requests
-from raftchaos.scan.sources import application_requests, parse_url_options, with_unique_names, without_duplicates
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.workloads.http import readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
+from raftchaos.scan.workloads.http.sources import (
+    application_requests,
+    parse_url_options,
+    with_unique_names,
+    without_duplicates,
+)
 from tests.support.services.login_application import TOKEN_LOGIN, LoginApplication, login_application
 
 TIMEOUT = 30.0
@@ -144,9 +149,4 @@ async def test_errors_of_a_starting_service_are_retried_for_a_while(
 async def test_requests_are_named_by_their_path_and_scanned_once(application: LoginApplication, tmp_path: Path) -> None:
     requests = requests_of(application, tmp_path, f"{application.url}/api/profile", "/other", "/other", "/other?a=1")
     declared = with_unique_names(without_duplicates(request.declared for request in requests))
-    assert [(request.name, request.name_in_application) for request in declared] == [
-        ("GET /api/profile", "profile"),
-        ("checkout", "checkout"),
-        ("GET /other", ""),
-        ("GET /other (2)", ""),
-    ]
+    assert [request.name for request in declared] == ["GET /api/profile", "checkout", "GET /other", "GET /other (2)"]

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raftchaos.core.scan.learning import MAX_SENDS, Background, has_enough_samples, learn_profile, needs_another_send
+from raftchaos.scan.planning.learning import (
+    MAX_SENDS,
+    Background,
+    has_enough_samples,
+    learn_profile,
+    needs_another_send,
+)
 from tests.support.scan_traces import bad, call, in_sequence, sample, traits
 
 CART = traits("GET /cart")

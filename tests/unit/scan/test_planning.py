@@ -1,18 +1,20 @@
-"""The search for minimal failing sets, the matrix, the order of trials, and the assembly of the result."""
+"""The search for minimal failing sets, the matrix, and the order of trials."""
 
 from __future__ import annotations
 
-import dataclasses
+import pytest
 
-from raftchaos.core.scan import faults, matrix
-from raftchaos.core.scan.checks import CHECKS
-from raftchaos.core.scan.checks.base import Weakness
-from raftchaos.core.scan.findings import Conclusions
-from raftchaos.core.scan.minimal_sets import SetResult, search_minimal_sets
-from raftchaos.core.scan.schedule import Schedule
-from raftchaos.core.scan.trials import Observation, Stage
-from raftchaos.model.scan.outcomes import Outcome, OutcomeKind
-from raftchaos.model.scan.results import CheckName, Need, NotReachedReason, PassedCheck, Severity, StillWaiting
+from raftchaos.model.api.scan_report import Need
+from raftchaos.scan.check import Check
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning.minimal_sets import SetResult, search_minimal_sets
+from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.registry import select_checks
+from raftchaos.scan.results import DependencyNeed
+from raftchaos.scan.workloads.http.content import UsualContent
 from tests.support.scan_traces import bad, call, good, in_sequence, knowledge_of, profile
 
 CACHE_READ = call("redis", "GET")
@@ -57,71 +59,78 @@ def test_the_search_puts_one_fault_at_a_dependency():
 def test_a_cache_and_its_fallback_are_tried_as_a_pair():
     knowledge = knowledge_of(CART)
     (cache_down,) = matrix.plan(CART, knowledge)
-    knowledge.remember(Observation(cache_down, good(), 0.1, took_effect=True, calls=in_sequence([QUERY])))
+    knowledge.remember(History(cache_down, good(), 0.1, took_effect=True, calls=in_sequence([QUERY])))
     (both_down,) = matrix.plan(CART, knowledge)
-    knowledge.remember(Observation(both_down, bad(), 0.1, took_effect=True))
+    knowledge.remember(History(both_down, bad(), 0.1, took_effect=True))
     assert matrix.plan(CART, knowledge) == []
     assert matrix.failing_combinations(CART, knowledge) == (("redis", "postgresql"),)
-    row = matrix.needs(CART, ["redis", "postgresql", "payments"], knowledge)
-    assert [cell.need for cell in row] == [Need.OPTIONAL, Need.OPTIONAL, Need.UNUSED]
+    row = matrix.needs(knowledge.profiles[CART.name], ["redis", "postgresql", "payments"], knowledge)
+    assert [cell.need for cell in row] == [Need.OPTIONAL, Need.FALLBACK, Need.UNUSED]
 
 
-def drain(schedule):
+def batches_of(request, *, is_separated=False):
+    """Return the trials of the built-in checks for a request, in their order."""
+    knowledge = knowledge_of(request)
+    items = [
+        item
+        for check in select_checks(Check).checks
+        for each in request.calls
+        for item in check.plan(request, each, knowledge)
+    ]
+    pending = {item.key: item for item in (*items, *matrix.plan(request, knowledge)) if isinstance(item, Trial)}
+    schedule = Schedule(knowledge)
+    if is_separated:
+        schedule.separate(list(pending.values()))
     batches = []
-    while batch := schedule.next_batch():
-        batches.append(batch)
-        for planned in batch:
-            schedule.finish(planned)
+    while pending:
+        batches.append([pending.pop(trial.key) for trial in schedule.next_batch(list(pending.values()))])
     return batches
 
 
 def test_held_calls_overlap_with_the_later_call_first():
-    (batch,) = (batch for batch in drain(Schedule(knowledge_of(PRODUCT))) if batch[0].trial.stage is Stage.HELD_CALL)
-    assert [planned.trial.dependency for planned in batch] == ["postgresql", "redis"]
+    (batch,) = (batch for batch in batches_of(PRODUCT) if batch[0].stage is Stage.HELD_CALL)
+    assert [trial.dependency for trial in batch] == ["postgresql", "redis"]
 
 
 def test_separated_trials_do_not_overlap():
-    schedule = Schedule(knowledge_of(PRODUCT))
-    schedule.next_batch()
-    schedule.separate([planned for planned in schedule.pending if planned.trial.stage is Stage.HELD_CALL])
-    assert {len(batch) for batch in drain(schedule)} == {1}
+    assert {len(batch) for batch in batches_of(PRODUCT, is_separated=True)} == {1}
 
 
 def test_checks_share_a_trial():
-    (outage,) = (batch[0] for batch in drain(Schedule(knowledge_of(CART))) if batch[0].trial.stage is Stage.OUTAGE)
-    assert outage.checks == [CheckName.RECOVERY, CheckName.WRONG_STATUS]
+    assert sum(batch[0].stage is Stage.OUTAGE for batch in batches_of(CART)) == 1
 
 
 def test_a_command_gets_its_slowest_trial_last():
-    batches = drain(Schedule(knowledge_of(profile("pytest", [call("postgresql", "INSERT orders")]))))
-    fault_types = [planned.trial.faults[0].type for (planned,) in batches]
+    batches = batches_of(profile("pytest", [call("postgresql", "INSERT orders")]))
+    fault_types = [trial.faults[0].type for (trial,) in batches]
     assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "postgresql_error", "blackhole"]
 
 
-def test_every_check_that_a_command_does_not_get_is_listed():
-    schedule = Schedule(knowledge_of(profile("pytest", [call("postgresql", "INSERT orders")])))
-    tried = {check for (planned,) in drain(schedule) for check in planned.checks}
-    assert {entry.check for entry in schedule.impossible} == {check.name for check in CHECKS} - tried
+@pytest.mark.parametrize(
+    ("outcome", "seconds", "need"),
+    [
+        (Outcome(OutcomeKind.NO_RESPONSE), 20, Need.REQUIRED),
+        (Outcome(OutcomeKind.NO_RESPONSE), 2, Need.UNKNOWN),
+        (Outcome(OutcomeKind.GOOD, 200, lacks_content=True), 0.1, Need.DEGRADED),
+    ],
+)
+def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, need):
+    knowledge = knowledge_of(CART)
+    (cache_down,) = matrix.plan(CART, knowledge)
+    knowledge.remember(History(cache_down, outcome, seconds, took_effect=True))
+    assert matrix.needs(CART, ["redis"], knowledge) == (DependencyNeed("redis", need, outcome, seconds),)
 
 
-def test_one_root_cause_is_one_finding_and_what_was_not_reached_has_not_passed():
-    conclusions = Conclusions()
-    for request in (PRODUCT, CART):
-        trial = faults.held_call(request, request.calls[0])
-        conclusions.add_finding(CheckName.TIMEOUT, trial, Weakness(Severity.MEDIUM, StillWaiting(10.0)))
-        conclusions.add_pass(CheckName.TIMEOUT, trial)
-        conclusions.add_pass(CheckName.RECOVERY, trial)
-    conclusions.add_not_reached(NotReachedReason.CALL_NOT_HIT, [CheckName.RECOVERY], trial)
-    result = conclusions.result(knowledge_of(PRODUCT, CART), [], [])
-    (finding,) = result.findings
-    assert (finding.fingerprint, finding.requests) == ("timeout:redis", ("GET /product", "GET /cart"))
-    assert result.passed == (PassedCheck(CheckName.RECOVERY, "GET /product", "redis"),)
-
-
-def test_a_command_that_outlasts_an_outage_is_not_said_to_hang():
-    command = dataclasses.replace(CART, is_concurrent=False)
-    knowledge = knowledge_of(command)
-    (cache_down,) = matrix.plan(command, knowledge)
-    knowledge.remember(Observation(cache_down, Outcome(OutcomeKind.NO_RESPONSE), 20, took_effect=True))
-    (cell,) = matrix.needs(command, ["redis"], knowledge)
-    assert (cell.need, cell.outcome) == (Need.REQUIRED, None)
+@pytest.mark.parametrize(
+    ("usual", "body", "is_missing"),
+    [
+        ('{"items": [{"id": 1}]}', '{"items": [], "note": "try again later"}', True),
+        ('{"items": [1, 2, 3], "cached": true}', '{"items": [1], "cached": false}', False),
+        ("<ul><li>tea</li></ul>", "<ul></ul>", True),
+        ("", "", False),
+    ],
+)
+def test_a_response_that_loses_content_is_recognized(usual, body, is_missing):
+    content = UsualContent()
+    content.add(usual)
+    assert content.is_missing_from(body) is is_missing

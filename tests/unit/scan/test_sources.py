@@ -9,9 +9,9 @@ import pytest
 
 from raftchaos.errors import UsageError
 from raftchaos.model.http_requests import SequenceRequest
-from raftchaos.model.scan.results import NotReachedReason
-from raftchaos.scan import openapi
-from raftchaos.scan.sources import FORM_MEDIA_TYPE, parse_url_options, with_unique_names
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.workloads.http import openapi
+from raftchaos.scan.workloads.http.sources import FORM_MEDIA_TYPE, parse_url_options, with_unique_names
 
 ORIGIN = "http://localhost:8000"
 
@@ -100,10 +100,10 @@ def test_a_swagger_document_in_yaml_names_its_local_server() -> None:
 def test_operations_that_write_or_cannot_be_repeated_are_listed_instead_of_sent() -> None:
     derived = derive({"/cart": {"get": {}, "post": {}, "delete": {}}, "/logout": {"get": {}}}, allow_writes=False)
     assert [request.name for request in derived.requests] == ["GET /cart"]
-    assert {entry.request: entry.reason for entry in derived.not_reached} == {
-        "POST /cart": NotReachedReason.WRITES_NOT_ALLOWED,
-        "DELETE /cart": NotReachedReason.NOT_REPEATABLE,
-        "GET /logout": NotReachedReason.NOT_REPEATABLE,
+    assert {entry.request: entry.reason for entry in derived.skipped} == {
+        "POST /cart": Gap.WRITES_NOT_ALLOWED,
+        "DELETE /cart": Gap.NOT_REPEATABLE,
+        "GET /logout": Gap.NOT_REPEATABLE,
     }
 
 
@@ -124,13 +124,13 @@ def test_an_operation_that_cannot_be_built_is_not_reached(paths: dict[str, Any])
     node = {"properties": {"next": {"$ref": "#/components/schemas/Node"}}, "required": ["next"]}
     derived = derive(paths, components={"schemas": {"Node": node}})
     assert not derived.requests
-    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.CANNOT_BUILD]
+    assert [entry.reason for entry in derived.skipped] == [Gap.CANNOT_BUILD]
 
 
 def test_the_number_of_requests_is_bounded() -> None:
     derived = derive({f"/page{number}": {"get": {}} for number in range(openapi.MAX_REQUESTS + 1)})
     assert len(derived.requests) == openapi.MAX_REQUESTS
-    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.TOO_MANY_REQUESTS]
+    assert [entry.reason for entry in derived.skipped] == [Gap.TOO_MANY_REQUESTS]
 
 
 @pytest.mark.parametrize("text", ["<html></html>", "{", '{"openapi": "3.0.0"}'])
@@ -184,15 +184,15 @@ def test_a_path_parameter_gets_a_value_of_a_wrapped_enumeration() -> None:
 def test_an_operation_that_appears_destructive_is_not_sent(method: str, path: str, definition: dict[str, Any]) -> None:
     derived = derive({path: {method: definition}})
     assert derived.requests == []
-    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.NOT_REPEATABLE]
+    assert [entry.reason for entry in derived.skipped] == [Gap.NOT_REPEATABLE]
 
 
 def test_refunds_are_listed_but_not_created() -> None:
     derived = derive({"/v1/refunds": {"get": {}, "post": {}}})
     assert [request.steps[0].method for request in derived.requests] == ["GET"]
-    assert [entry.reason for entry in derived.not_reached] == [NotReachedReason.NOT_REPEATABLE]
+    assert [entry.reason for entry in derived.skipped] == [Gap.NOT_REPEATABLE]
 
 
 @pytest.mark.parametrize("path", ["/dropdown", "/presets", "/skills", "/models", "/deleted", "/terminals", "/banners"])
 def test_a_word_that_only_resembles_a_destructive_one_is_harmless(path: str) -> None:
-    assert derive({path: {"get": {"description": "Lists what you can delete."}}}).not_reached == []
+    assert derive({path: {"get": {"description": "Lists what you can delete."}}}).skipped == []

@@ -2,24 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
 import pytest
 
-from raftchaos.core.scan import worker_trials
-from raftchaos.core.scan.settings import WorkerSettings
-from raftchaos.core.scan.worker_findings import judge_trials
-from raftchaos.core.scan.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESET_COUNT, WorkerSpeed, plan_trials
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.calls import Call, CallKind, CallProtocol
-from raftchaos.model.scan.results import CheckName, Dependency, NotReachedReason, ScanResult
-from raftchaos.model.scan.workers import ScannedWorker, WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
+from raftchaos.model.calls import Call, CallKind, CallProtocol, ProxyClient
+from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.model.validation.trial_faults import parse_trial_fault
 from raftchaos.report import render_reports
-from raftchaos.report.scan.summary import build_scan_report
+from raftchaos.scan.cases import Gap, Site
+from raftchaos.scan.check import JobCheck
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.history.jobs import (
+    RESET_COUNT,
+    ScannedWorker,
+    WorkerFault,
+    WorkerState,
+    WorkerTrial,
+    WorkerTrialResult,
+    inconclusive_reason,
+)
+from raftchaos.scan.planning import worker_trials
+from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, WorkerSpeed, plan_trials
+from raftchaos.scan.registry import select_checks
+from raftchaos.scan.report.summary import build_scan_report, with_result
+from raftchaos.scan.results import Dependency, ReportWithResult
+from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.jobs import JobWorkload
 
 DEFAULTS = WorkerSettings()
 EXACTLY_ONCE = WorkerSettings(forbids_duplicates=True)
@@ -38,17 +54,39 @@ def trial_result(fault: WorkerFault = WorkerFault.RESTART, call_name: str = "", 
     return WorkerTrialResult(trial=trial, **{"injections": 1, "backlog": 20, "enqueued": 30, **fields})
 
 
-def report_of(results: Sequence[WorkerTrialResult], settings: WorkerSettings = DEFAULTS) -> ScanReport:
-    conclusions = judge_trials(results, settings)
-    result = ScanResult(
-        dependencies=(Dependency("queue", "redis"),),
-        findings=conclusions.findings,
-        passed=conclusions.passed,
-        not_reached=conclusions.not_reached,
-        stopped_by=conclusions.inconclusive_because,
-        worker=ScannedWorker(jobs_per_second=20.0, baseline_jobs=9, library="celery", trials=tuple(results)),
-    )
-    return build_scan_report(result)
+class RecordedTrials(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
+    """A worker's workload whose trials have given results. It serves as its own session, which has no proxies."""
+
+    judge = JobWorkload.judge
+
+    def __init__(self, results: Sequence[WorkerTrialResult], settings: WorkerSettings) -> None:
+        self.tracer = Tracer(self)
+        self._settings = settings
+        self._results = {result.trial.site: result for result in results}
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        return Trace(clients=(ProxyClient("queue", CallProtocol.REDIS),))
+
+    async def learn(self) -> None:
+        await self.tracer.refresh()
+
+    def sites(self) -> Iterable[Site]:
+        return self._results
+
+    def plan(self, check: JobCheck, site: Site) -> list[WorkerTrial]:
+        return [self._results[site].trial]
+
+    async def run(self, batch: Sequence[WorkerTrial]) -> list[WorkerTrialResult]:
+        return [self._results[trial.site] for trial in batch]
+
+
+def report_of(results: Sequence[WorkerTrialResult], settings: WorkerSettings = DEFAULTS) -> ReportWithResult:
+    engine = Engine(RecordedTrials(results, settings), select_checks(JobCheck).checks, budget_seconds=60)
+    with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
+        result = runner.run(engine.run())
+    worker = ScannedWorker(jobs_per_second=20.0, baseline_jobs=9, trials=tuple(results))
+    result = msgspec.structs.replace(result, stopped_by=inconclusive_reason(results), worker=worker)
+    return with_result(build_scan_report(result), result)
 
 
 def test_the_backlog_follows_the_throughput_within_limits() -> None:
@@ -80,8 +118,8 @@ def test_the_fetch_loses_its_reply_first_and_a_redis_transaction_only_at_its_end
 def test_calls_beyond_the_limit_and_unused_dependencies_are_listed() -> None:
     calls = [call(f"COMMAND{number}", CallKind.WRITE) for number in range(12)]
     schedule = plan_trials([Dependency("queue", "redis"), Dependency("cache", "redis")], calls, DEFAULTS)
-    reasons = [entry.reason for entry in schedule.impossible]
-    assert reasons == [*[NotReachedReason.TOO_MANY_CALLS] * 2, NotReachedReason.UNUSED_BY_JOBS]
+    reasons = list(schedule.impossible.values())
+    assert reasons == [*[Gap.TOO_MANY_CALLS] * 2, Gap.UNUSED_BY_JOBS]
     assert not any(trial.dependency == "cache" for trial in schedule.trials)
 
 
@@ -122,17 +160,17 @@ def test_the_peer_accepts_every_planned_fault(protocol: CallProtocol) -> None:
     [
         ({}, []),
         ({"done_twice": 2}, []),
-        ({"not_done": 3, "done_later": 3}, [CheckName.UNFINISHED_JOBS]),
-        ({"worker": WorkerState.EXITED, "exit_code": 1}, [CheckName.WORKER_EXIT]),
-        ({"worker": WorkerState.STALLED, "not_done": 9, "done_later": 9}, [CheckName.WORKER_STALL]),
+        ({"not_done": 3, "done_later": 3}, ["unfinished_jobs"]),
+        ({"worker": WorkerState.EXITED, "exit_code": 1}, ["worker_exit"]),
+        ({"worker": WorkerState.STALLED, "not_done": 9, "done_later": 9}, ["worker_stall"]),
         (
             {"worker": WorkerState.STALLED, "not_done": 9, "done_later": 8},
-            [CheckName.WORKER_STALL, CheckName.UNFINISHED_JOBS],
+            ["unfinished_jobs", "worker_stall"],
         ),
     ],
 )
-def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[CheckName]) -> None:
-    conclusions = judge_trials([trial_result(**fields)], DEFAULTS)
+def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[str]) -> None:
+    conclusions = report_of([trial_result(**fields)]).result
     assert [finding.check for finding in conclusions.findings] == checks
     assert not {passed.check for passed in conclusions.passed} & set(checks)
 
@@ -148,19 +186,19 @@ def test_duplicates_are_a_finding_only_on_request() -> None:
 @pytest.mark.parametrize(
     ("result", "reason", "verdict"),
     [
-        (trial_result(injections=0), NotReachedReason.NO_EFFECT, Verdict.PASSED),
-        (trial_result(WorkerFault.RESETS, injections=RESET_COUNT - 1), NotReachedReason.TOO_FEW_RESETS, Verdict.PASSED),
-        (trial_result(WorkerFault.KILL, may_have_missed_jobs=True), NotReachedReason.JOB_NOT_HIT, Verdict.PASSED),
-        (trial_result(backlog=0), NotReachedReason.NO_BACKLOG, Verdict.INCONCLUSIVE),
-        (trial_result(injections=0, not_done=1), NotReachedReason.FAILS_WITHOUT_FAULT, Verdict.INCONCLUSIVE),
+        (trial_result(injections=0), Gap.NO_EFFECT, Verdict.PASSED),
+        (trial_result(WorkerFault.RESETS, injections=RESET_COUNT - 1), Gap.TOO_FEW_RESETS, Verdict.PASSED),
+        (trial_result(WorkerFault.KILL, may_have_missed_jobs=True), Gap.JOB_NOT_HIT, Verdict.PASSED),
+        (trial_result(backlog=0), Gap.NO_BACKLOG, Verdict.INCONCLUSIVE),
+        (trial_result(injections=0, not_done=1), Gap.FAILS_WITHOUT_FAULT, Verdict.INCONCLUSIVE),
     ],
 )
 def test_a_trial_that_was_no_real_test_passes_no_check(
-    result: WorkerTrialResult, reason: NotReachedReason, verdict: Verdict
+    result: WorkerTrialResult, reason: Gap, verdict: Verdict
 ) -> None:
     report = report_of([result, trial_result(WorkerFault.PAUSE)])
-    assert [entry.reason for entry in report.result.not_reached] == [reason]
-    assert {passed.request for passed in report.result.passed} == {"pause"}
+    assert {case.reason for case in report.result.not_tested} == {reason}
+    assert {passed.site.event for passed in report.result.passed} == {"pause"}
     assert report.verdict is verdict
 
 
@@ -169,8 +207,6 @@ def test_a_kill_alone_passes_only_if_no_other_fault_was_attempted() -> None:
     assert report_of([kill]).verdict is Verdict.PASSED
     assert report_of([trial_result(injections=0), kill]).verdict is Verdict.INCONCLUSIVE
     assert report_of([]).verdict is Verdict.INCONCLUSIVE
-    refused = [WorkerTrial(WorkerFault.RESTART, "queue")]
-    assert judge_trials([kill], DEFAULTS, refused).inconclusive_because is NotReachedReason.NO_EFFECT
 
 
 def test_a_kill_that_may_have_missed_the_jobs_can_fail_but_cannot_pass() -> None:
@@ -212,12 +248,14 @@ def test_a_single_job_shows_no_phase() -> None:
 
 def test_lost_replies_at_several_calls_share_a_finding() -> None:
     results = [trial_result(WorkerFault.LOST_REPLY, name, not_done=1) for name in ("BRPOP", "EXEC")]
-    (finding,) = judge_trials(results, DEFAULTS).findings
+    (finding,) = report_of(results).result.findings
     assert (finding.fingerprint, finding.calls) == ("unfinished_jobs:queue:lost-reply", ("BRPOP", "EXEC"))
 
 
 def test_the_wording_of_jobs_that_are_not_done() -> None:
-    (finding,) = report_of([trial_result(not_done=8, done_later=1, waited_seconds=32.0)]).findings
+    (finding,) = report_of(
+        [trial_result(not_done=8, done_later=1, waited_seconds=32.0, queue_library="celery")]
+    ).findings
     assert finding.title == "Jobs are not done after a restart of queue"
     assert " ".join(finding.text.split()) == (
         "After a restart of queue while the worker was busy, 8 of 30 jobs were not done within 32 s, although the "
@@ -227,17 +265,17 @@ def test_the_wording_of_jobs_that_are_not_done() -> None:
 
 
 @pytest.mark.parametrize("form", ["html", "markdown", "junit", "json"])
-def test_every_format_has_every_kind_of_finding(form: str) -> None:
+@pytest.mark.parametrize("state", [WorkerState.EXITED, WorkerState.STALLED])
+def test_every_format_has_every_kind_of_finding(form: str, state: WorkerState) -> None:
     results = [
         trial_result(fault, "<b>" if fault is WorkerFault.LOST_REPLY else "", worker=state, not_done=2, done_twice=1)
         for fault in WorkerFault
-        for state in WorkerState
     ]
     report = report_of(results, EXACTLY_ONCE)
-    assert len({finding.title for finding in report.findings if finding.fix}) == 4 * len(WorkerFault)
+    assert len({finding.title for finding in report.findings if finding.fix}) == 3 * len(WorkerFault)
     text = render_reports(report, form=form)
     assert "Done twice" in text
     if form == "json":
-        assert msgspec.json.decode(text, type=ScanReport) == report
+        assert msgspec.json.decode(text, type=ScanReport) == build_scan_report(report.result)
     else:
         assert "<b> " not in text

@@ -14,7 +14,7 @@ from pamqp import commands
 from pamqp.base import Frame as Method
 from pamqp.commands import Basic, Confirm, Tx
 
-from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM
 

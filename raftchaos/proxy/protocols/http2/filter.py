@@ -18,7 +18,7 @@ import heapq
 from collections.abc import Sequence
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import CallOutcome, CallProtocol
+from raftchaos.model.calls import CallOutcome, CallProtocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER, DelayQueue
 from raftchaos.proxy.engine.pipeline import DIRECTIONS, Pipeline

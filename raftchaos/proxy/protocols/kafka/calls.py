@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from typing import Final
 
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.kafka.codec import STRING, SchemaField
 from raftchaos.proxy.protocols.kafka.messages import RequestHeader, api_name

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.mongodb import codec
 from raftchaos.proxy.protocols.mongodb.codec import Document, Message

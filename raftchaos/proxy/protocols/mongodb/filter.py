@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import ClassVar, Final, NamedTuple
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import CallKind
+from raftchaos.model.calls import CallKind
 from raftchaos.model.state.call_units import CallUnit
 from raftchaos.model.state.coverage import MissCause
 from raftchaos.proxy.calls.call import ActiveCall

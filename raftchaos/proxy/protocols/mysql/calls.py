@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.mysql.codec import STATUS_AUTOCOMMIT, STATUS_IN_TRANSACTION, ok_status, read_integer
 

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from raftchaos import limits
-from raftchaos.model.scan.calls import LOGIN_CALL, CallKind, CallProtocol
+from raftchaos.model.calls import LOGIN_CALL, CallKind, CallProtocol
 from raftchaos.proxy.calls.call import ActiveCall, CallDescription
 from raftchaos.proxy.calls.tracker import CallTracker
 from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM

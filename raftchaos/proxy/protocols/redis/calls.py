@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from raftchaos.model.scan.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.redis.command_table import BUILT_IN_TABLE, CommandFlag
 

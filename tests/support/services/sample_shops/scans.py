@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.scan.results import Finding, NotReachedReason, ScanResult
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.services.sample_shops.catalog import PAYMENTS, SCAN_TIMEOUT_SECONDS, SampleShop, Weakness
 from tests.support.services.sample_shops.deployment import running_dependencies, shop_command
@@ -22,7 +22,7 @@ _MAX_SCAN_SECONDS = 240  # This is below the limit of a test, so that a failure 
 _STOP_SECONDS = 20
 _EXIT_PASSED = 0
 _EXIT_FINDINGS = 1
-_REQUEST_NOT_SCANNED = (NotReachedReason.REQUEST_FAILS, NotReachedReason.SERVICE_DOWN)
+_REQUEST_NOT_SCANNED = (Gap.REQUEST_FAILS, Gap.SERVICE_DOWN)
 
 
 @contextlib.contextmanager
@@ -59,17 +59,28 @@ def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None =
         process.wait(_STOP_SECONDS)
     assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS), f"exit code {exit_code}\n{log_file.read_text()}"
     assert report_file.stat().st_size, log_file.read_text()
-    result = msgspec.json.decode(report_file.read_bytes(), type=ScanReport).result
+    result = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
     assert result.is_complete, result.stopped_by
     assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
     return result
 
 
-def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool) -> ScanResult:
-    """Scan all requests of a shop, with its own dependencies and peer. The scan starts the shop."""
+def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool, replays: bool = False) -> ScanResult:
+    """Scan all requests of a shop, with its own dependencies and peer. The scan starts the shop.
+
+    With `replays`, also assert that the replay of each finding reports it again.
+    """
     with running_dependencies(folder) as ports, running_peer(folder) as peer:
-        command = shop_command(shop.language, ports, repaired=repaired)
-        return run_scan(peer, "--allow-writes", *command.url_options(shop.requests), "--", *command.arguments)
+
+        def scan(*options: str, repaired: bool) -> ScanResult:
+            command = shop_command(shop.language, ports, repaired=repaired)
+            return run_scan(peer, *options, *command.url_options(shop.requests), "--", *command.arguments)
+
+        result = scan(repaired=repaired)
+        for finding in result.findings if replays else ():
+            replayed = scan(f"--replay={finding.replay}", repaired=repaired)
+            assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint], f"not replayed: {finding}"
+        return result
 
 
 def find_mistakes(result: ScanResult, weaknesses: Sequence[Weakness]) -> list[str]:
@@ -89,7 +100,7 @@ def find_mistakes(result: ScanResult, weaknesses: Sequence[Weakness]) -> list[st
 
     missed = [weakness for weakness in weaknesses if not any(matches(finding, weakness) for finding in result.findings)]
     false = [finding for finding in result.findings if not any(matches(finding, weakness) for weakness in weaknesses)]
-    unscanned = [entry for entry in result.not_reached if entry.reason in _REQUEST_NOT_SCANNED]
+    unscanned = [entry for entry in result.not_tested if entry.reason in _REQUEST_NOT_SCANNED]
     return [
         *(f"missed: {weakness}" for weakness in missed),
         *(f"false: {finding}" for finding in false),

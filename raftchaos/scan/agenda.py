@@ -1,0 +1,116 @@
+"""Decides which trials are due: those of every check at every site or, in a replay, those of a single finding."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import msgspec
+
+from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
+from raftchaos.scan.check import BaseCheck, errors_of
+from raftchaos.scan.coverage import Coverage
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.results import ScanResult
+from raftchaos.scan.workloads.base import Workload
+
+
+class Agenda:
+    """Asks every check about every site, records the answers as cases, and hands out each trial once."""
+
+    def __init__(self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage) -> None:
+        self._workload = workload
+        self._checks = checks
+        self._coverage = coverage
+        self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
+        self._finished: set[bytes] = set()
+        self.pending: dict[bytes, AnyTrial] = {}
+
+    def plan(self) -> None:
+        """Bring the cases and the pending trials up to date with what the workload knows."""
+        self._coverage.forget_unplanned()
+        for site in self._workload.sites():
+            for check in self._checks:
+                self._open_case(check, site, self._ask(check, site))
+        self._add(self._workload.exploratory_trials())
+
+    def finish(self, trial: AnyTrial) -> None:
+        """Record that a trial will not run again."""
+        del self.pending[trial.key]
+        self._finished.add(trial.key)
+
+    def planners_of(self, trial: AnyTrial) -> tuple[str, ...]:
+        """Return the names of the checks that have asked for a trial."""
+        return tuple(self._planners[trial.key])
+
+    def judges_of(self, trial: AnyTrial) -> Sequence[BaseCheck]:
+        """Return the checks that judge a trial."""
+        return self._checks
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        """Add what follows from the selection of trials to the result."""
+        return result
+
+    def _ask(self, check: BaseCheck, site: Site) -> list[AnyTrial | Exemption]:
+        with errors_of(check):
+            return list(self._workload.plan(check, site))
+
+    def _open_case(self, check: BaseCheck, site: Site, items: Sequence[AnyTrial | Exemption]) -> None:
+        self._coverage.plan(check.name, site, items)
+        trials = _trials_among(items)
+        self._add(trials)
+        for trial in trials:
+            self._planners[trial.key][check.name] = None
+
+    def _add(self, trials: Iterable[AnyTrial]) -> None:
+        for trial in trials:
+            if trial.key not in self._finished:
+                self.pending.setdefault(trial.key, trial)
+
+
+class ReplayAgenda(Agenda):
+    """Hands out the trial of one finding.
+
+    Some trials are planned only after others, and a fix may make a trial unnecessary. While no check plans the wanted
+    trial, the trials that could lead to it therefore run, and the check's present plan for its site decides.
+    """
+
+    def __init__(
+        self, workload: Workload[Any, Any, Any], checks: Sequence[BaseCheck], coverage: Coverage, replay: Replay
+    ) -> None:
+        super().__init__(workload, checks, coverage)
+        self._replay = replay
+        (self._check,) = (check for check in checks if check.name == replay.check)
+
+    def plan(self) -> None:
+        replay = self._replay
+        sites = list(filter(replay.selects_site, self._workload.sites()))
+        exploratory = [
+            trial for trial in self._workload.exploratory_trials() if replay.selects_request(trial.site.request)
+        ]
+        nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
+        own_plans = {site: self._ask(self._check, site) for site in sites}
+        wanted = next(filter(replay.selects_trial, [*nearby, *exploratory]), None)
+        if wanted is not None:
+            self._open_case(self._check, wanted.site, [wanted])
+            return
+        for site, items in own_plans.items():
+            self._open_case(self._check, site, items)
+        if not sites or any(map(_trials_among, own_plans.values())):
+            self._add([*nearby, *exploratory])
+
+    def judges_of(self, trial: AnyTrial) -> Sequence[BaseCheck]:
+        return [self._check] if self.planners_of(trial) else []
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        gap = None
+        if not result.cases:
+            gap = Gap.CALL_GONE
+        elif result.not_tested and not result.findings:
+            gap = Gap.UNDECIDED_REPLAY
+        return msgspec.structs.replace(result, is_replay=True, stopped_by=result.stopped_by or gap)
+
+
+def _trials_among(items: Iterable[AnyTrial | Exemption]) -> list[AnyTrial]:
+    return [item for item in items if not isinstance(item, Exemption)]

@@ -1,0 +1,150 @@
+"""The unit of coverage. A *case* is one check at one *site*, which is usually one call of one request."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Protocol
+
+from raftchaos.model.api.scan_report import CaseStatus
+from raftchaos.records.record import Record, Text, Texts
+
+
+class Site(Record, frozen=True):
+    """A place at which a scan can inject a fault. An empty field stands for all of its values."""
+
+    request: Text = ""
+    dependency: Text = ""
+    call: Text = ""
+    event: Text = ""
+    """What happens there, if the workload prescribes that, such as the "restart" of a worker's queue."""
+
+    def includes(self, other: Site) -> bool:
+        """Return whether a site is this one or, if this one is a whole dependency, one of the calls to it."""
+        return self in (other, Site(other.request, other.dependency, event=other.event))
+
+
+class Gap(StrEnum):
+    """A common reason why a case was not tested. `NotTested` stands for one that only a single check has."""
+
+    REQUEST_FAILS = "request_fails"
+    """The request fails even without faults."""
+    NO_CALLS = "no_calls"
+    """No request called the dependency or, if no dependency is named, any dependency."""
+    CALL_NOT_HIT = "call_not_hit"
+    """The fault did not affect the intended call, for example because a cache answered."""
+    COLD_CALL = "cold_call"
+    """Only some sends made the call, such as the first one, and the scan could not bring it about again."""
+    UNATTRIBUTED_CALL = "unattributed_call"
+    """The call accompanied every send, but background traffic may explain that."""
+    NOT_SAMPLED = "not_sampled"
+    """A test command is too slow for trials at all of its calls."""
+    NOT_PLANNED = "not_planned"
+    """The check gave neither a trial nor a reason."""
+    NO_OUTCOME = "no_outcome"
+    """The request had not ended when the faults were reverted."""
+    ENCRYPTED = "encrypted"
+    """TLS hides the calls."""
+    CALL_GONE = "call_gone"
+    """The request or the call of a replayed finding does not occur."""
+    NOT_REPRODUCED = "not_reproduced"
+    """A weakness showed once, but not when the trial was repeated, or it also showed without the fault."""
+    UNREADABLE_PROTOCOL = "unreadable_protocol"
+    """The proxy cannot tell the dependency's reads from its writes."""
+    NOT_CONCURRENT = "not_concurrent"
+    """The check needs concurrent requests, and the request is a command or a function."""
+    TOO_MANY_CALLS = "too_many_calls"
+    """The request makes more calls than a scan tries or records."""
+    FAULT_REFUSED = "fault_refused"
+    """The peer could not inject the fault into the dependency's proxy."""
+    SIMILAR_FINDING = "similar_finding"
+    """The trial takes seconds, and the same check already has a finding for this dependency."""
+    SERVICE_DOWN = "service_down"
+    """The service had exited or had not recovered, and could not be restarted."""
+    WRITES_NOT_ALLOWED = "writes_not_allowed"
+    """An operation of an OpenAPI document writes, and the user has not allowed that."""
+    CANNOT_BUILD = "cannot_build"
+    """An OpenAPI document has no usable example of an operation."""
+    NOT_REPEATABLE = "not_repeatable"
+    """An operation of an OpenAPI document is not safe to repeat, because it appears destructive."""
+    TOO_MANY_REQUESTS = "too_many_requests"
+    """An OpenAPI document has more operations than a scan tries."""
+    UNUSED_BY_JOBS = "unused_by_jobs"
+    """The worker connected to the dependency, but did not call it while it did jobs."""
+    NO_EFFECT = "no_effect"
+    """The fault met none of the worker's calls or connections."""
+    NO_BACKLOG = "no_backlog"
+    """The worker did the jobs as fast as they were enqueued, so it was not busy when the fault began."""
+    JOB_NOT_HIT = "job_not_hit"
+    """The scan could not confirm that a kill or a lost reply met a job."""
+    TOO_FEW_RESETS = "too_few_resets"
+    """The worker reconnected too slowly for all resets to fit into the trial."""
+    FAILS_WITHOUT_FAULT = "fails_without_fault"
+    """Jobs were not done, or the worker failed, although the fault had no effect."""
+    CANNOT_COUNT_JOBS = "cannot_count_jobs"
+    """The producer failed, or the jobs that are done could not be read."""
+    UNDECIDED_REPLAY = "undecided_replay"
+    """The trial of a replay has neither passed nor failed."""
+    OUT_OF_TIME = "out_of_time"
+    CANCELED = "canceled"
+    """The user interrupted the scan, or its task was canceled or halted."""
+
+
+@dataclass(frozen=True)
+class NotTested:
+    """A check's own reason why it cannot decide a case, for example because it would have to guess."""
+
+    code: str
+    explanation: str
+    """A clause that begins in lower case, followed by the remedy if there is one. Backticks enclose code."""
+
+
+@dataclass(frozen=True)
+class NotApplicable:
+    """The reason why a weakness cannot exist at a site. It must be a fact, never a guess."""
+
+    code: str
+    explanation: str
+
+
+Exemption = Gap | NotTested | NotApplicable
+"""Any reason why a case has neither passed nor failed."""
+
+
+class Case(Record, frozen=True, omit_defaults=True):
+    """The result of one check at one site."""
+
+    check: Text
+    site: Site
+    status: CaseStatus
+    trials: Texts = ()
+    """The names of the trials that the case has passed, or of those that show its findings."""
+    fingerprints: Texts = ()
+    reason: Text = ""
+    """The code of the reason why the case was not tested or is not applicable."""
+    explanation: Text = ""
+    """The check's wording of that reason. It is empty for a `Gap`."""
+
+
+class AnyTrial(Protocol):
+    """A trial of any workload, as the engine sees it."""
+
+    @property
+    def key(self) -> bytes:
+        """A value that is equal for trials that do the same, in this scan and in later ones."""
+
+    @property
+    def site(self) -> Site:
+        """The place of the faults."""
+
+    @property
+    def name(self) -> str:
+        """The name under which results list the trial."""
+
+
+class ScanStopped(Exception):
+    """No further trial can run. The cases that are still open are not tested, for this reason."""
+
+    def __init__(self, reason: Gap) -> None:
+        super().__init__(reason)
+        self.reason = reason

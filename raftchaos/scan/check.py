@@ -1,0 +1,105 @@
+"""The interface of a check, which is a kind of weakness: how to provoke it, to recognize it, and to describe it.
+
+A check consists of pure functions. The engine runs its trials, reproduces its weaknesses, and accounts for its cases.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.records.record import Record
+from raftchaos.scan.cases import Exemption, NotApplicable
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+
+class Evidence(Record, frozen=True, tag_field="code", tag=True):
+    """The base of the records in which checks state what they have measured. They must contain no secrets."""
+
+
+@dataclass(frozen=True)
+class Weakness:
+    """A flaw that a check sees in the history of one trial. It becomes a finding once it is confirmed."""
+
+    severity: Severity
+    evidence: Record
+    cause: str = ""
+    """What tells this weakness from others of the same check and dependency. It must be the same in every scan."""
+    grace_seconds: float = 0.0
+    """How long the reproduction leaves the service alone after the faults. If that is all it needed, it has passed."""
+    is_reproduced: bool = False
+    """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
+
+
+Plan = Iterable[Trial | Exemption]
+"""The trials that decide a case, or the reason why there are none. An empty plan counts as not tested."""
+Judgment = Weakness | Exemption | None
+"""What a check concludes from a history. None means that the trial has passed."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class BaseCheck:
+    """The part of a check that does not depend on the workload."""
+
+    name: str
+    """An identifier in lower case. It begins each fingerprint, and selects the check in `--check`."""
+    summary: str
+    """One sentence that says what the check demands."""
+    describe: Callable[[Finding, Dependency], Description]
+    needs_reproduction: bool = True
+    """Whether a weakness counts only after a control has gone well, and a repetition has shown it again."""
+    judges_aftermath: bool = False
+    """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
+    compares_requests: bool = False
+    """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Check(BaseCheck):
+    """A check of a service that answers requests, or of a test command."""
+
+    plan: Callable[[RequestProfile, DistinctCall, Knowledge], Plan]
+    """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
+    judge: Callable[[History, RequestProfile, Knowledge], Judgment]
+    """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class JobCheck(BaseCheck):
+    """A check of a worker. It judges every trial, and does so again whenever the counts of its jobs change."""
+
+    judge: Callable[[WorkerTrialResult, WorkerSettings], Judgment]
+    needs_reproduction: bool = False
+    judges_aftermath: bool = True
+
+
+class CheckError(RaftchaosError):
+    """The code of a check has raised an exception."""
+
+    spec = UsageError.spec
+
+
+@contextlib.contextmanager
+def errors_of(check: BaseCheck) -> Iterator[None]:
+    """Turn any exception within the block into a `CheckError`, because the check may be the user's own."""
+    try:
+        yield
+    except Exception as error:
+        raise CheckError(
+            f"the check {check.name} raised {type(error).__name__}: {error}",
+            hint=f"correct the check, or leave it out with --skip-check {check.name}",
+        ) from error
+
+
+WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
+"""The plan for the other calls, if a check has one trial for each request and dependency."""

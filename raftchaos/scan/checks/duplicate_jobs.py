@@ -1,0 +1,36 @@
+"""The duplicate jobs check: with `--exactly-once`, no job is done more than once."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.scan.cases import Gap, NotApplicable
+from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.report.workers import describe_trials, share_of_jobs
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+
+def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if not settings.forbids_duplicates:
+        return NotApplicable("at_least_once", "jobs may be repeated unless you pass `--exactly-once`")
+    if not history.are_duplicates_counted:
+        return Gap.CANNOT_COUNT_JOBS
+    return Weakness(Severity.HIGH, history, history.trial.fault) if history.done_twice else None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    return describe_trials(
+        finding,
+        "Jobs are done twice",
+        lambda result: f"{share_of_jobs(result.done_twice, result)} done more than once",
+        "Make the job idempotent: store its ID in the same transaction as its result, and skip known IDs.",
+    )
+
+
+CHECK = JobCheck(
+    name="duplicate_jobs",
+    summary="With `--exactly-once`, no job is done more than once.",
+    judge=judge,
+    describe=describe,
+)

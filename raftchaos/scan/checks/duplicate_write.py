@@ -1,0 +1,115 @@
+"""The duplicate write check: a write whose reply was lost must not take effect a second time.
+
+A repetition is harmless if the protocol makes it idempotent, if it carries the same idempotency key, if the dependency
+rejects it or changes nothing, or if the first attempt was never committed.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.records.record import Count
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import format_times, paragraph, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+MAY_BE_REPEATABLE: Final = NotTested(
+    "may_be_repeatable",
+    "the call was sent again after a lost reply, and does not show whether it writes. If it does, that is a "
+    "duplicate write",
+)
+_IDEMPOTENT: Final = NotApplicable("idempotent", "a repetition of the write changes nothing")
+
+
+class WriteRepeated(Evidence, frozen=True, tag="write_repeated"):
+    """After its reply was lost, a write was sent again, and the dependency accepted it again."""
+
+    times_sent: Count
+    has_changed_key: bool = False
+    """Whether the repetition had a different idempotency key. Otherwise it had none."""
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    points = (
+        _IDEMPOTENT
+        if call.kind is CallKind.WRITE and _is_always_idempotent(call, profile)
+        else commit_points(profile, call)
+    )
+    if not isinstance(points, list):
+        yield points
+        return
+    for point in points:
+        if all(write.is_idempotent for write in point.writes):
+            yield _IDEMPOTENT
+        else:
+            yield faults.single_failure(profile, point.call, "lose_reply", {}, **point.selector)
+
+
+def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
+    return all(other.is_idempotent for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.trial.has_fault("lose_reply"):
+        return None
+    confirmed_writes = stored_writes(history.calls)
+    unconfirmed_writes = [
+        write for final_call, writes in transactions(history.calls) if final_call.fault_ids for write in writes
+    ]
+    judgment: Judgment = Gap.NO_OUTCOME if history.outcome.kind is OutcomeKind.NO_RESPONSE else None
+    for write in unconfirmed_writes:
+        normal = profile.distinct_call(write)
+        if normal is None or write.rows_changed == 0 or write.is_idempotent:
+            continue
+        others = [other for other in confirmed_writes if call_key(other) == call_key(write)]
+        if write.idempotency_key_digest:
+            others = [other for other in others if other.idempotency_key_digest != write.idempotency_key_digest]
+        # A repetition may have new content, such as a fresh ID. It then shows only in the number of writes.
+        times_sent = 1 + sum(other.digest == write.digest for other in others)
+        surplus = max(times_sent - normal.max_repetitions, 1 + len(others) - normal.max_count)
+        if surplus > 0 and any(other.id > write.id for other in others):
+            if not surely_writes(write, profile):
+                judgment = MAY_BE_REPEATABLE
+                continue
+            evidence = WriteRepeated(1 + surplus, has_changed_key=bool(write.idempotency_key_digest))
+            # What a reading request writes is usually a counter or a log.
+            is_reading = profile.is_concurrent and not profile.writes
+            return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
+    return judgment
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: WriteRepeated = finding.evidence
+    detail = "with a different idempotency key" if evidence.has_changed_key else "without an idempotency key"
+    if dependency.protocol != CallProtocol.HTTP:
+        detail = f"and {name} accepted it each time"
+    return Description(
+        title=f"Duplicate write to {name}: {without_backticks(finding.cause)}",
+        text=f"After a lost reply from {name}, {request} sent {finding.site.call} "
+        f"{format_times(evidence.times_sent)}, {detail}.",
+        fix=paragraph(
+            "Do not retry a write that may have succeeded, unless an idempotency key makes repeating it harmless.",
+            client_advice(dependency).duplicate_write,
+        ),
+    )
+
+
+CHECK = Check(
+    name="duplicate_write",
+    summary="A write whose reply was lost does not take effect a second time.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,97 @@
+"""The isolation check: while a dependency hangs, the requests that do not use it must still be served.
+
+This is the bulkhead pattern (Nygard, *Release It!*). The requests that do not use the dependency are *bystanders*.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.records.record import Count, Finite, Texts
+from raftchaos.report.text import format_names
+from raftchaos.scan.cases import Gap, NotTested
+from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.report.wording import format_times, precise_duration, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+NO_INDEPENDENT_REQUEST: Final = NotTested(
+    "no_independent_request", "add a request that does not use the dependency, such as a health check"
+)
+_MAX_BYSTANDERS: Final = 6
+"""The number of bystanders in one trial. More of them would be a load of their own."""
+
+
+class OtherRequestsBlocked(Evidence, frozen=True, tag="other_requests_blocked"):
+    """While the finding's requests waited for the dependency, requests that do not use it were blocked."""
+
+    blocked_requests: Texts
+    concurrent_requests: Count
+    """The number of requests that were sent to the hanging dependency at the same time."""
+    waited_seconds: Finite
+    """How long a blocked request waited."""
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    bystanders = [
+        other for other in knowledge.working_profiles if other.is_concurrent and not other.may_use(call.dependency)
+    ]
+    # Those without any call come first, because nothing else can be blamed if they are blocked.
+    bystanders.sort(key=lambda other: (bool(other.calls), other.writes))
+    if not profile.is_first_call(call):
+        yield WHOLE_DEPENDENCY
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif not call.is_regular:
+        yield Gap.COLD_CALL
+    elif not bystanders:
+        yield NO_INDEPENDENT_REQUEST
+    else:
+        names = tuple(other.name for other in bystanders[:_MAX_BYSTANDERS])
+        yield replace(faults.hang(profile, call.dependency), procedure=Procedure.SATURATE, bystanders=names)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if history.recovery.exit_code is not None:
+        return NotTested("service_exited", "the service exited during the trial. Fix that first")
+    blocked = [response for response in history.bystanders if not response.outcome.is_good]
+    if not blocked:
+        return None
+    evidence = OtherRequestsBlocked(
+        tuple(response.request for response in blocked),
+        faults.CONCURRENT_REQUESTS,
+        max(response.seconds for response in blocked),
+    )
+    return Weakness(Severity.MEDIUM, evidence)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: OtherRequestsBlocked = finding.evidence
+    blocked = format_names([request_label(blocked_name) for blocked_name in evidence.blocked_requests])
+    subject = "it does" if len(evidence.blocked_requests) == 1 else "they do"
+    return Description(
+        title=f"No isolation from {name}",
+        text=f"While {name} hung and {request} was sent {format_times(evidence.concurrent_requests)} at once, "
+        f"{blocked} did not succeed within {precise_duration(evidence.waited_seconds)} either, "
+        f"although {subject} not use {name}.",
+        fix=f"Keep calls to {name} from blocking an event loop, a shared lock or all workers: limit how many may "
+        "wait at once (a bulkhead), and give them a short timeout.",
+    )
+
+
+CHECK = Check(
+    name="isolation",
+    summary="While a dependency hangs, the requests that do not use it are still served.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+)

@@ -1,0 +1,118 @@
+"""The latency amplification check: a request must not make so many calls in sequence that a small delay adds up.
+
+The usual cause is the N+1 query problem. Calls that are pipelined or concurrent share their delay, and pass.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import Call
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.records.record import Count, Finite
+from raftchaos.report import fixes
+from raftchaos.scan.cases import Gap, NotApplicable
+from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import paragraph, precise_duration, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_MIN_SEQUENTIAL_CALLS: Final = 20
+"""The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""
+_ADDED_LATENCY_SECONDS: Final = 0.02
+"""The round-trip time to a database in a neighboring region, or to a busy one."""
+
+
+class SequentialCalls(Evidence, frozen=True, tag="sequential_calls"):
+    """The request makes many calls in sequence, so their delays add up."""
+
+    calls: Count
+    added_latency_seconds: Finite
+    """The delay that was added to each call."""
+    normal_seconds: Finite
+    slowed_seconds: Finite
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    calls = [
+        other for other in profile.all_calls.values() if other.dependency == call.dependency and not other.is_setup
+    ]
+    if not profile.is_first_call(call):
+        yield WHOLE_DEPENDENCY
+    elif not profile.is_concurrent:
+        # A command stands for an unknown number of requests, so the number of its calls means nothing.
+        yield Gap.NOT_CONCURRENT
+    elif sum(other.count for other in calls if other.is_regular) >= _MIN_SEQUENTIAL_CALLS:
+        fault = TrialFault("latency", call.dependency, "latency", {"latencyMs": 1000 * _ADDED_LATENCY_SECONDS})
+        yield Trial(profile.name, call.dependency, (fault,), Stage.SLOW)
+    elif sum(other.max_count for other in calls) >= _MIN_SEQUENTIAL_CALLS:
+        yield Gap.COLD_CALL
+    else:
+        yield NotApplicable("few_calls", f"the request makes fewer than {_MIN_SEQUENTIAL_CALLS} calls")
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    if not trial.has_fault("latency"):
+        return None
+    calls = [call for call in history.calls if call.proxy == trial.dependency and profile.distinct_call(call)]
+    # Calls after the response do not delay it.
+    responded_at = history.sent_at + history.seconds
+    length = _longest_sequence(call for call in calls if call.started_at < responded_at)
+    if length < _MIN_SEQUENTIAL_CALLS:
+        return None
+    # The learned time can be much too long, because it was measured while the service was still warming up.
+    seconds_without_delay = max(history.seconds - length * _ADDED_LATENCY_SECONDS, 0.0)
+    normal_seconds = min(profile.seconds, seconds_without_delay)
+    evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, normal_seconds, history.seconds)
+    return Weakness(Severity.LOW, evidence, profile.name)
+
+
+def _longest_sequence(calls: Iterable[Call]) -> int:
+    """Return the largest number of calls of which each started after the previous one had ended.
+
+    This is interval scheduling: always take the call that ends first. Every call lasts at least the added latency.
+    """
+    intervals = sorted(
+        (max(call.ended_at, call.started_at + _ADDED_LATENCY_SECONDS / 2), call.started_at)
+        for call in calls
+        if call.ended_at is not None
+    )
+    length = 0
+    previous_end = -math.inf
+    for end, start in intervals:
+        if start >= previous_end:
+            length += 1
+            previous_end = end
+    return length
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: SequentialCalls = finding.evidence
+    unit = traits_of(dependency.protocol).call_unit
+    return Description(
+        title=f"Amplified latency of {name}: {without_backticks(finding.cause)}",
+        text=f"{request} makes {evidence.calls} {unit} to {name} in sequence, which turn a delay of "
+        f"{precise_duration(evidence.added_latency_seconds)} into "
+        f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}.",
+        fix=paragraph(fixes.make_fewer_calls(name, unit), client_advice(dependency).batching),
+    )
+
+
+CHECK = Check(
+    name="latency_amplification",
+    summary="A request does not make so many calls in sequence that a small delay adds up.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,191 @@
+"""The recovery check: once a fault has ended, the service must work again.
+
+A service may need a moment, because of a reconnect backoff or an open circuit breaker. Such a service recovers with
+time, whereas a pool of broken connections recovers only by failing one request for each of them. The reproduction tells
+the two apart: it waits for longer than the recovery took, and only then sends the next request.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind, CallOutcome
+from raftchaos.records.record import Count, Finite, Integer, Text
+from raftchaos.report import fixes
+from raftchaos.report.text import count_of, format_duration
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import (
+    describe_exit,
+    describe_outcome,
+    paragraph,
+    precise_duration,
+    request_label,
+    without_backticks,
+)
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_MIN_FAILED_REQUESTS: Final = 3
+"""The number of later failures that make a finding. Most clients notice a broken connection only by failing once."""
+_GRACE_FACTOR: Final = 1.5
+_GRACE_MARGIN_SECONDS: Final = 0.5
+"""These two allow for a backoff that has jitter, or that grows from one failure to the next."""
+
+
+_CAUSES: Final = {
+    "never_reconnected": "no new connection",
+    "never_recovered": "requests keep failing",
+    "half_open": "silent connections stay in use",
+    "later_requests_failed": "later requests fail",
+}
+_PAST_FAULTS: Final = {
+    "reset_peer": "a connection to {} was reset",
+    "lose_reply": "a reply from {} was lost",
+    "half_open": "the open connections to {} went silent",
+    "blackhole": "{} hung for a while",
+}
+"""For each type of fault, a clause that says what happened to a dependency."""
+
+
+class _Aftermath(Evidence, frozen=True, kw_only=True):
+    fault_type: Text = "reset_peer"
+
+
+class LaterRequestsFailed(_Aftermath, frozen=True, tag="later_requests_failed"):
+    """Requests that were sent after the fault had ended failed, before the service recovered by itself."""
+
+    failed_requests: Count
+    recovery_seconds: Finite
+    outcome: Outcome
+
+
+class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
+    """The request still failed when the scan stopped waiting.
+
+    If the outcome is good, the request succeeded without the dependency, to which the service never reconnected.
+    """
+
+    failed_requests: Count
+    waited_seconds: Finite
+    outcome: Outcome
+
+
+class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
+    """The service's process ended."""
+
+    exit_code: Integer
+    """The exit code, or the negated number of the signal that ended the process."""
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+        return
+    yield from faults.resets(profile, call)
+    if call.is_regular and profile.is_first_call(call):
+        yield faults.outage(profile, [call.dependency])
+        if _first_to_keep_silent_connection(call.dependency, knowledge) == profile.name:
+            yield faults.half_open(profile, call.dependency)
+
+
+def _first_to_keep_silent_connection(dependency: str, knowledge: Knowledge) -> str | None:
+    """Return the first request that failed on a held call, but left its connection open and may use it again."""
+    for past in knowledge.past.values():
+        has_failed = not past.outcome.is_good and past.outcome.kind is not OutcomeKind.NO_RESPONSE
+        if past.trial.dependency == dependency and has_failed and past.has_pending_call:
+            return past.trial.request
+    return None
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    recovery = history.recovery
+    fault_type = history.trial.faults[0].type
+    if recovery.exit_code is not None:
+        return Weakness(Severity.HIGH, ServiceExited(recovery.exit_code, fault_type=fault_type), "exited")
+    # A command that fails after a fault has probably left data behind. That says nothing about the service.
+    if not profile.is_concurrent:
+        return None
+    if not recovery.is_complete:
+        if recovery.seconds < knowledge.settings.recovery_seconds:
+            return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
+        if recovery.succeeds or recovery.last_failure is None:
+            evidence = NeverRecovered(0, recovery.seconds, profile.outcome, fault_type=fault_type)
+            return Weakness(Severity.MEDIUM, evidence, "never_reconnected")
+        evidence = NeverRecovered(
+            recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
+        )
+        return Weakness(Severity.HIGH, evidence, "never_recovered")
+    if history.trial.procedure is Procedure.KEEP_SENDING and not history.outcome.is_good:
+        # A service that closes or opens connections is working its way through a pool of silent ones.
+        calls = [call for call in history.calls if call.proxy == history.trial.dependency]
+        if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):
+            evidence = NeverRecovered(history.failed_sends, history.seconds, history.outcome, fault_type=fault_type)
+            return Weakness(Severity.HIGH, evidence, "half_open")
+    if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
+        return Weakness(
+            Severity.LOW,
+            LaterRequestsFailed(
+                recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
+            ),
+            "later_requests_failed",
+            grace_seconds=_GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS,
+        )
+    return None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: LaterRequestsFailed | NeverRecovered | ServiceExited = finding.evidence
+    client = client_advice(dependency)
+    fault = _PAST_FAULTS.get(evidence.fault_type, "{} failed for a while").format(name)
+    if evidence.fault_type == "reset_peer" and not finding.site.call:
+        fault = f"a short outage of {name}"
+    if isinstance(evidence, ServiceExited):
+        return Description(
+            title=f"The service exits after a fault at {name}",
+            text=f"After {fault} during {request}, the service {describe_exit(evidence.exit_code)}.",
+            fix=paragraph(fixes.keep_running(name), client.exit),
+        )
+    fix = paragraph(fixes.reconnect(name), client.reconnect)
+    if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
+        fix = paragraph(
+            f"Close a connection to {name} when a call on it times out, and open a new one.", client.timeout
+        )
+    return Description(
+        title=f"Poor recovery from a fault at {name}: {_CAUSES[finding.cause]}",
+        text=f"After {fault}, {_symptom(evidence, request, name)}.",
+        fix=fix,
+    )
+
+
+def _symptom(evidence: LaterRequestsFailed | NeverRecovered, request: str, dependency: str) -> str:
+    failure = f"{request} {describe_outcome(evidence.outcome)}"
+    if isinstance(evidence, LaterRequestsFailed):
+        return (
+            f"{count_of(evidence.failed_requests, 'later request')} failed: {failure}. "
+            f"It worked again after {precise_duration(evidence.recovery_seconds)}"
+        )
+    waited = format_duration(evidence.waited_seconds)
+    if evidence.outcome.is_good:
+        return f"the service did not reconnect within {waited}: {request} still succeeded, but without {dependency}"
+    failures = count_of(evidence.failed_requests, "failure")
+    return f"the service did not recover within {waited}: {failure} ({failures} in a row)"
+
+
+CHECK = Check(
+    name="recovery",
+    summary="Once a fault has ended, the service works again.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    judges_aftermath=True,
+)

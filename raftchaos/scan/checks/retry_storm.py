@@ -1,0 +1,169 @@
+"""The retry storm check: a failing call must not be repeated many times without a pause, or against `Retry-After`."""
+
+from __future__ import annotations
+
+import statistics
+from collections import Counter
+from collections.abc import Sequence
+from http import HTTPStatus
+from itertools import pairwise
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CONNECT_CALL, Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.records.record import Count, Finite
+from raftchaos.report import fixes
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Stage
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import paragraph, precise_duration, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_MIN_ATTEMPTS: Final = 8
+"""The number of attempts that make a storm. Common clients try up to five times, and two layers of three make nine."""
+_MIN_PAUSE_SECONDS: Final = 0.025
+"""The median pause that counts as backing off. A busy machine lengthens pauses, so it cannot cause a finding."""
+_RETRY_AFTER_SECONDS: Final = 2
+_RETRY_AFTER_TOLERANCE: Final = 0.6
+"""The share of the requested delay that a client must wait. It exceeds the common first backoff of 0 to 1 s."""
+_AWS_LIBRARY_PREFIXES: Final = ("boto", "aws-", "aiobotocore")
+"""The services of AWS ask for a pause by an error code rather than by the header, so their clients may ignore it."""
+_CONNECTIONS_PER_CALL: Final = 2
+"""The connections that one call may cause during an outage: its own, and one to write a fallback value to a cache."""
+
+
+class RapidRetries(Evidence, frozen=True, tag="rapid_retries"):
+    """One request tried a failing call many times without a pause."""
+
+    attempts: Count
+    duration_seconds: Finite
+
+
+class RetryAfterIgnored(Evidence, frozen=True, tag="retry_after_ignored"):
+    """A call was repeated earlier than the `Retry-After` header of its response allowed."""
+
+    retry_after_seconds: Finite
+    waited_seconds: Finite
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if not faults.is_affordable(profile, call):
+        yield Gap.NOT_SAMPLED
+        return
+    yield from faults.lasting_failures(profile, call)
+    is_aws = knowledge.client_libraries.get(call.dependency, "").lower().startswith(_AWS_LIBRARY_PREFIXES)
+    if call.protocol is CallProtocol.HTTP and call.is_regular and not is_aws:
+        parameters = {"statusCode": 429, "headers": {"Retry-After": str(_RETRY_AFTER_SECONDS)}}
+        yield faults.single_failure(profile, call, "http_error", parameters)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
+        return _judge_retry_after(history, profile)
+    calls = [call for call in history.calls if call.proxy == trial.dependency]
+    if trial.stage not in (Stage.LASTING_FAILURE, Stage.OUTAGE):
+        return None
+    failing_call = profile.all_calls.get((trial.dependency, trial.call))
+    is_connecting = failing_call is None or failing_call.is_setup
+    if is_connecting:
+        attempts = _repeated_connections(calls, profile.calls_to(trial.dependency))
+    else:
+        attempts = _repeated_calls(calls, profile)
+    if not attempts or statistics.median(_pauses(attempts, calls)) >= _MIN_PAUSE_SECONDS:
+        return None
+    if is_connecting and knowledge.background.uses(trial.dependency):
+        return Gap.UNATTRIBUTED_CALL
+    duration = attempts[-1].started_at - attempts[0].started_at
+    return Weakness(Severity.MEDIUM, RapidRetries(len(attempts), duration), "rapid_retries")
+
+
+def _repeated_calls(calls: Sequence[Call], profile: RequestProfile) -> list[Call]:
+    """Return the failed attempts if there are far more than the request normally makes, or else an empty list."""
+    failed = [call for call in calls if call.fault_ids]
+    normal = profile.all_calls.get(call_key(failed[0])) if failed else None
+    if normal is None:
+        return []
+    # A pool that finds one idle connection broken after the other is not retrying the dependency.
+    new_connections = {call.connection for call in calls if call.kind is CallKind.CONNECT}
+    attempts = [
+        call
+        for call in failed
+        if call is failed[0] or call.outcome is CallOutcome.ERROR or call.connection in new_connections
+    ]
+    repetitions = max(Counter(call.digest for call in attempts).values())
+    is_storm = (
+        repetitions >= _MIN_ATTEMPTS * normal.max_repetitions or len(attempts) >= _MIN_ATTEMPTS * normal.max_count
+    )
+    return attempts if is_storm else []
+
+
+def _repeated_connections(calls: Sequence[Call], normal_calls: Sequence[DistinctCall]) -> list[Call]:
+    """Return the attempts to connect if there are far more than the request has calls, or else an empty list."""
+    attempts = [call for call in calls if call.kind is CallKind.CONNECT]
+    expected = _CONNECTIONS_PER_CALL * sum(call.max_count for call in normal_calls)
+    return attempts if expected and len(attempts) >= _MIN_ATTEMPTS * expected else []
+
+
+def _pauses(attempts: Sequence[Call], calls: Sequence[Call]) -> list[float]:
+    """Return the longest silence between each two attempts. The time that reconnecting takes is not a pause."""
+    attempt_ids = {call.id for call in attempts}
+    pauses: list[float] = []
+    for before, after in pairwise(call for call in calls if attempts[0].id <= call.id <= attempts[-1].id):
+        if before.id in attempt_ids:
+            pauses.append(0.0)
+        pauses[-1] = max(pauses[-1], after.started_at - (before.ended_at or before.started_at))
+    return pauses
+
+
+def _judge_retry_after(history: History, profile: RequestProfile) -> Weakness | None:
+    rejected = next((call for call in history.affected_calls if call.status == HTTPStatus.TOO_MANY_REQUESTS), None)
+    normal = profile.distinct_call(rejected) if rejected else None
+    if rejected is None or normal is None:
+        return None
+    same_calls = [
+        call for call in history.calls if call_key(call) == call_key(rejected) and call.digest == rejected.digest
+    ]
+    if len(same_calls) <= normal.max_repetitions:
+        return None
+    waited = same_calls[-1].started_at - rejected.started_at
+    if waited >= _RETRY_AFTER_TOLERANCE * _RETRY_AFTER_SECONDS:
+        return None
+    return Weakness(Severity.LOW, RetryAfterIgnored(_RETRY_AFTER_SECONDS, waited), "retry_after_ignored")
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: RapidRetries | RetryAfterIgnored = finding.evidence
+    call = finding.site.call
+    setting = client_advice(dependency).retries
+    if isinstance(evidence, RetryAfterIgnored):
+        return Description(
+            title=f"Retry storm against {name}: Retry-After is ignored",
+            text=f"When {name} asked for a pause of {format_duration(evidence.retry_after_seconds)} with Retry-After, "
+            f"{request} repeated {call} after {precise_duration(evidence.waited_seconds)}.",
+            fix=paragraph("Wait as long as `Retry-After` says, or fail the request if that is too long.", setting),
+        )
+    action = "tried to connect" if call in ("", CONNECT_CALL) else f"sent {call}"
+    return Description(
+        title=f"Retry storm against {name}: no pauses",
+        text=f"While {name} was failing, a single {request} {action} {evidence.attempts} times in "
+        f"{precise_duration(evidence.duration_seconds)}.",
+        fix=paragraph(fixes.limit_retries(), setting),
+    )
+
+
+CHECK = Check(
+    name="retry_storm",
+    summary="A failing call is not repeated many times without a pause, or against `Retry-After`.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,155 @@
+"""The swallowed error check: a request must not report success if the write that it stands for has failed.
+
+Services ignore many failed writes on purpose: to caches, counters, logs and "last seen" columns. The check therefore
+reports a lost write only with a sign that it is the purpose of the request:
+
+- the request stored nothing else of substance, or
+- it is the request's first INSERT, or
+- it is an HTTP call whose reset fails the request, so that only its error status goes unnoticed.
+
+These signs are guesses, so a write that is lost without any of them counts as not tested.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import Call, CallProtocol
+from raftchaos.report import fixes
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import (
+    commit_points,
+    may_write,
+    stored_writes,
+    surely_writes,
+    transactions,
+    words_of,
+)
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Stage
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_BOOKKEEPING_WORDS: Final = frozenset(
+    {
+        *("cache", "session", "sessions", "log", "logs", "audit", "history", "activity", "seen", "visits"),
+        *("metric", "metrics", "stats", "statistics", "analytics", "track", "telemetry", "traces"),
+    }
+)
+"""Words in the name of a table or a route that mark a write as best effort."""
+_REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
+"""The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
+_RETRY_GRACE_SECONDS: Final = 1.5
+"""The time in which a service may still make the write after its response, as a retry in the background would."""
+
+
+MAY_BE_BEST_EFFORT: Final = NotTested(
+    "may_be_best_effort",
+    "the request succeeded although the call failed, which is right for a cache, a log or a query. Make sure that "
+    "it is one",
+)
+_ONLY_PROMISED: Final = NotApplicable("only_promised", "status 202 does not confirm a write")
+
+
+class FailedWriteConfirmed(Evidence, frozen=True, tag="failed_write_confirmed"):
+    """A write never reached the dependency, yet the request succeeded."""
+
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    points = commit_points(profile, call)
+    if not isinstance(points, list):
+        yield points
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif profile.outcome.status == HTTPStatus.ACCEPTED:
+        yield _ONLY_PROMISED
+    else:
+        for point in points:
+            yield from faults.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+        return Gap.NO_OUTCOME
+    if not history.outcome.is_good or trial.stage is not Stage.LASTING_FAILURE:
+        return None
+    if HTTPStatus.ACCEPTED in (profile.outcome.status, history.outcome.status):
+        return None
+    normal_writes = stored_writes(profile.last_calls)
+    stored = stored_writes(history.calls)
+    stored_keys = set(map(call_key, stored))
+    essential_writes = [write for write in normal_writes if _may_be_essential(write, profile, knowledge)]
+    failed_keys = {call_key(call) for call in history.affected_calls}
+    for final_call, writes in transactions(history.calls):
+        if final_call.fault_ids:
+            failed_keys.update(map(call_key, writes))
+    if failed_keys <= stored_keys | {call_key(call) for call in history.calls if not may_write(call)}:
+        return None  # A retry has succeeded.
+    if not stored_keys <= set(map(call_key, normal_writes)) | profile.occasional_calls:
+        return MAY_BE_BEST_EFFORT  # The service may have written somewhere else instead, such as a queue of retries.
+    lost_writes = [write for write in essential_writes if call_key(write) in failed_keys - stored_keys]
+    if not lost_writes:
+        return MAY_BE_BEST_EFFORT
+
+    stored_nothing = not any(call_key(write) in stored_keys for write in essential_writes)
+    first_insert = next((write for write in essential_writes if _is_insert(write)), None)
+    ignores_status = trial.has_fault("http_error", "grpc") and any(
+        past.trial.call == trial.call and past.trial.has_fault("reset_peer") and not past.outcome.is_good
+        for past in knowledge.past_trials(trial.request, trial.dependency)
+    )
+    if not (stored_nothing or first_insert in lost_writes or ignores_status):
+        return MAY_BE_BEST_EFFORT
+    return Weakness(Severity.HIGH, FailedWriteConfirmed(history.outcome), profile.name, _RETRY_GRACE_SECONDS)
+
+
+def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
+    """Return whether a write could be the purpose of the request, rather than a side effect."""
+    if not profile.writes or not surely_writes(write, profile):
+        return False
+    if write.protocol is CallProtocol.REDIS:
+        # Beside any other store, Redis is taken to be a cache.
+        sure_writes = (other for other in stored_writes(profile.last_calls) if surely_writes(other, profile))
+        if any(other.protocol is not CallProtocol.REDIS for other in sure_writes):
+            return False
+        return write.name.upper() in _REDIS_STORING_COMMANDS or profile.outcome.status == HTTPStatus.CREATED
+    # The words of the request's own name are its purpose: `POST /sessions` must store a session.
+    if not (_BOOKKEEPING_WORDS - set(words_of(profile.name))).isdisjoint(words_of(write.name)):
+        return False
+    return not any(other.distinct_call(write) for other in knowledge.working_profiles if not other.writes)
+
+
+def _is_insert(write: Call) -> bool:
+    is_insert = traits_of(write.protocol).is_database and write.name.upper().startswith("INSERT")
+    return is_insert and not write.is_idempotent
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: FailedWriteConfirmed = finding.evidence
+    return Description(
+        title=f"Swallowed error from {name}: {without_backticks(finding.cause)}",
+        text=f"When {finding.site.call} never reached {name}, {request} still {describe_outcome(evidence.outcome)}.",
+        fix=paragraph(fixes.report_failure(name), "If this write may be lost, accept the finding."),
+    )
+
+
+CHECK = Check(
+    name="swallowed_error",
+    summary="A request does not report success if the write that it stands for has failed.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+)

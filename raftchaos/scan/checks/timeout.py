@@ -1,0 +1,99 @@
+"""The timeout check: a request must not wait without limit for a dependency that does not reply."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind
+from raftchaos.records.record import Finite
+from raftchaos.report import fixes
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import Gap, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure, Stage
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import paragraph, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+
+class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
+    """The request was still waiting for a call that got no reply."""
+
+    waited_seconds: Finite
+    is_connecting: bool = False
+    """Whether the call sets up a connection."""
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if call.kind is CallKind.BLOCKING:
+        yield NotTested("blocking_call", "the call is meant to wait, so the scan cannot tell how long is too long")
+    elif not faults.is_affordable(profile, call):
+        yield Gap.NOT_SAMPLED
+    else:
+        yield from faults.held_calls(profile, call)
+        if (
+            profile.is_concurrent
+            and profile.is_first_call(call)
+            and _timeouts_may_add_up(profile, call.dependency, knowledge)
+        ):
+            yield faults.hang(profile, call.dependency)
+
+
+def _timeouts_may_add_up(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> bool:
+    """Return whether each call has a timeout, but the request tries so often that it may still wait too long."""
+    past_trials = knowledge.past_trials(profile.name, dependency)
+    waits = [past.seconds for past in past_trials if past.trial.procedure is Procedure.HOLD]
+    attempts = [past.affected_calls for past in past_trials if past.trial.has_fault("reset_peer")]
+    if not waits or not attempts:
+        return False
+    return max(waits) < knowledge.settings.timeout_seconds <= max(waits) * max(attempts)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    if history.outcome.kind is not OutcomeKind.NO_RESPONSE:
+        return None
+    if history.seconds < knowledge.settings.timeout_seconds + profile.seconds:
+        return Gap.NO_OUTCOME
+    # A command may be slow because each of its many tests fails slowly. Only a single call shows a missing timeout.
+    if not profile.is_concurrent and not history.has_pending_call:
+        return None
+    # Added latency and other sends make a trial slow even if each call has a timeout.
+    if trial.has_fault("latency") or trial.procedure not in (Procedure.SEND, Procedure.HOLD):
+        return None
+    # A single error reply has asked for a pause, with `Retry-After`.
+    if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
+        return None
+    call = profile.all_calls.get((trial.dependency, trial.call))
+    evidence = StillWaiting(history.seconds, is_connecting=call is not None and call.is_setup)
+    return Weakness(Severity.MEDIUM, evidence, is_reproduced=history.was_repeated)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: StillWaiting = finding.evidence
+    awaited = f"a new connection to {name}" if evidence.is_connecting else name
+    if finding.site.call:
+        awaited += f" ({finding.site.call})"
+    return Description(
+        title=f"Missing or long timeout for {name}",
+        text=f"{request} was still waiting for {awaited} after {format_duration(evidence.waited_seconds)}.",
+        fix=paragraph(
+            "Limit the time for opening a connection too, including its handshake." if evidence.is_connecting else "",
+            fixes.add_timeout(name, client_advice(dependency).timeout),
+        ),
+    )
+
+
+CHECK = Check(
+    name="timeout",
+    summary="A request does not wait longer than `--timeout` for a dependency that is silent.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

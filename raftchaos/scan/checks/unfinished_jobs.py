@@ -1,0 +1,88 @@
+"""The unfinished jobs check: every job that the queue has accepted is done soon after a fault."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallProtocol
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import NotTested
+from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrialResult
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.workers import describe_trials, share_of_jobs, was_or_were
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+_REDELIVERY: Final = (
+    "Acknowledge a job only after it has run, and let the queue hand out unacknowledged jobs again after a time that "
+    "is shorter than `--recover-within`."
+)
+_UNFINISHED_FIXES: Final = {
+    WorkerFault.RESTART: "When the worker reconnects, it must run or put back the jobs that it had fetched ahead.",
+    WorkerFault.PAUSE: "A fetch that has timed out is still carried out later, and its jobs go unseen. Make the "
+    "client's timeout longer than the pauses that you expect, or look for such jobs after each reconnection.",
+    WorkerFault.LOST_REPLY: "A call may have taken effect although it failed. After each reconnection, look for jobs "
+    "that are assigned to the worker but are not running.",
+    WorkerFault.HALF_OPEN: "The server may hold jobs for a connection that is dead. Let it notice that sooner, with "
+    "heartbeats or a timeout for idle sessions.",
+    WorkerFault.DEMOTION: "Treat a read-only error like a lost connection: keep the job, reconnect, and try again.",
+    WorkerFault.RESETS: "Do not count a delivery that the worker never started as a failed attempt.",
+    WorkerFault.KILL: "",
+}
+_DELIVERY_LIMIT_FIX: Final = (
+    "A quorum queue of RabbitMQ 4 deletes a message after 20 redeliveries, even if it was only prefetched. Give the "
+    "queue a dead-letter exchange, or set its `x-delivery-limit` to -1."
+)
+_LIBRARY_FIXES: Final = {
+    ("celery", "redis"): "In Celery, set `task_acks_late`, and lower `visibility_timeout` in "
+    "`broker_transport_options` from its default of an hour.",
+    ("celery", ""): "In Celery, set `task_acks_late` and `task_reject_on_worker_lost`. With Redis, also lower "
+    "`visibility_timeout` in `broker_transport_options`.",
+    ("dramatiq", "redis"): "In Dramatiq, a higher `socket_timeout` in the broker's URL helps against a pause. We know "
+    "no setting that helps if the reply to a fetch is lost: its jobs stay assigned to the worker for as long as that "
+    "process lives. A lower `heartbeat_timeout` and a higher `maintenance_chance` bring them back sooner after that.",
+    ("dramatiq", ""): "In Dramatiq with Redis, lower `heartbeat_timeout` and raise `maintenance_chance`.",
+    ("rq", "redis"): "In RQ, give jobs a `Retry`, and lower `--maintenance-interval`: only the maintenance of a "
+    "worker finds such jobs.",
+    ("rq", ""): "In RQ, give jobs a `Retry`, and lower `--maintenance-interval` and `--job-monitoring-interval`.",
+}
+"""The settings for jobs that are not done, by queue library and protocol. A killed worker has no protocol."""
+
+
+def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    # The backlog of a stalled worker is a part of that finding, unless even a new worker did not do it.
+    if history.worker is WorkerState.STALLED and history.not_done <= history.done_later:
+        return NotTested("worker_stalled", "the worker stalled, and only a new one did its jobs. Fix the stall first")
+    return Weakness(Severity.HIGH, history, history.trial.fault) if history.not_done else None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    return describe_trials(finding, "Jobs are not done", _effect, *_fix(finding.evidence, dependency.protocol))
+
+
+def _effect(result: WorkerTrialResult) -> str:
+    text = f"{share_of_jobs(result.not_done, result)} not done within {format_duration(result.waited_seconds)}"
+    if result.worker is WorkerState.WORKING:
+        text += ", although the worker did later jobs"
+    remaining = result.not_done - result.done_later
+    if remaining == 0:
+        return f"{text}. None was missing at the end of the scan"
+    return f"{text}. {remaining} {was_or_were(remaining)} still missing at the end of the scan"
+
+
+def _fix(result: WorkerTrialResult, protocol: str) -> list[str]:
+    fault = result.trial.fault
+    if fault is WorkerFault.RESETS and protocol == CallProtocol.AMQP:
+        return [_DELIVERY_LIMIT_FIX, "Acknowledge a message only after its job has run."]
+    server_timeout = traits_of(protocol).dead_client_advice if fault is WorkerFault.HALF_OPEN else ""
+    return [_UNFINISHED_FIXES[fault], server_timeout, _LIBRARY_FIXES.get((result.queue_library, protocol), _REDELIVERY)]
+
+
+CHECK = JobCheck(
+    name="unfinished_jobs",
+    summary="Every job that the queue has accepted is done soon after a fault.",
+    judge=judge,
+    describe=describe,
+)

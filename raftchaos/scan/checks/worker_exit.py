@@ -1,0 +1,39 @@
+"""The worker exit check: the worker keeps running through a fault."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import describe_exit
+from raftchaos.scan.report.workers import describe_trials, queue_label
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+
+def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if history.worker is not WorkerState.EXITED:
+        return None
+    # A supervisor notices an exit, so it does less harm than a stall.
+    return Weakness(Severity.MEDIUM, history, history.trial.fault)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    name = queue_label(dependency)
+    return describe_trials(
+        finding,
+        "The worker exits",
+        lambda result: f"the worker {describe_exit(result.exit_code or 0)}",
+        f"Catch errors from {name} in the loop that fetches and acknowledges jobs, and reconnect with a backoff.",
+        client_advice(dependency).exit,
+        "If a supervisor restarts the worker, accept the finding.",
+    )
+
+
+CHECK = JobCheck(
+    name="worker_exit",
+    summary="The worker keeps running through a fault.",
+    judge=judge,
+    describe=describe,
+)

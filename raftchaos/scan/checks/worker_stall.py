@@ -1,0 +1,56 @@
+"""The worker stall check: a worker that keeps running does new jobs after a fault."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import NotApplicable
+from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.workers import describe_trials, queue_label, share_of_jobs
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+
+def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if history.worker is WorkerState.EXITED:
+        return NotApplicable("worker_exited", "the worker did not keep running")
+    if history.worker is WorkerState.STALLED:
+        return Weakness(Severity.HIGH, history, history.trial.fault)
+    return None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    return describe_trials(finding, "The worker takes no more jobs", _effect, *_fix(finding.evidence.trial, dependency))
+
+
+def _effect(result: WorkerTrialResult) -> str:
+    return (
+        f"the worker kept running, but did no new job within {format_duration(result.waited_seconds)}, "
+        f"and {share_of_jobs(result.not_done, result)} not done"
+    )
+
+
+def _fix(trial: WorkerTrial, dependency: Dependency) -> list[str]:
+    name = queue_label(dependency)
+    client = client_advice(dependency)
+    if trial.fault is WorkerFault.HALF_OPEN:
+        advice = f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."
+        return [advice, client.timeout, traits_of(dependency.protocol).dead_client_advice]
+    if trial.fault is WorkerFault.KILL:
+        return ["Let the locks and leases of a dead worker expire, so that its successor can take jobs."]
+    return [
+        f"After any error from {name}, reconnect and start consuming again, with a limited backoff. Let the "
+        "process exit if its consumer has ended, so that a supervisor notices.",
+        client.reconnect,
+    ]
+
+
+CHECK = JobCheck(
+    name="worker_stall",
+    summary="A worker that keeps running does new jobs after a fault.",
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,81 @@
+"""The wrong status check: when a dependency fails, the response must not blame the client or redirect it.
+
+Clients act on such a status. They discard a valid token after 401, and cache a 404, whereas they retry after 503.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.records.record import Integer
+from raftchaos.report import fixes
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.report.wording import request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_RETRYABLE_STATUSES: Final = frozenset(
+    {HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.FAILED_DEPENDENCY, HTTPStatus.TOO_MANY_REQUESTS}
+)
+"""The client errors that tell the truth about a failed dependency, or at least make the client try again."""
+
+
+class MisleadingStatus(Evidence, frozen=True, tag="misleading_status"):
+    """The dependency failed, and the response blamed the client (4xx) or redirected it (3xx)."""
+
+    status: Integer
+    normal_status: Integer
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+        return
+    yield from faults.resets(profile, call)
+    yield from faults.lasting_failures(profile, call)
+    if call.is_regular:
+        yield faults.outage(profile, [call.dependency])
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+        return Gap.NO_OUTCOME
+    status = history.outcome.status
+    normal_status = profile.outcome.status
+    if history.outcome.is_good or status is None or normal_status is None or status == normal_status:
+        return None
+    if not HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.INTERNAL_SERVER_ERROR or status in _RETRYABLE_STATUSES:
+        return None
+    # After a lost reply, the write has happened, so "it exists already" is true. Concurrent requests may conflict.
+    if history.trial.has_fault("lose_reply") or history.trial.procedure is not Procedure.SEND:
+        return None
+    return Weakness(Severity.MEDIUM, MisleadingStatus(status, normal_status), str(status))
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: MisleadingStatus = finding.evidence
+    fault = f"When {finding.site.call} failed at {name}" if finding.site.call else f"With {name} down"
+    return Description(
+        title=f"Wrong status {evidence.status} when {name} fails",
+        text=f"{fault}, {request} got {evidence.status} (normally {evidence.normal_status}).",
+        fix=fixes.correct_status(name, str(evidence.status), is_redirect=evidence.status < HTTPStatus.BAD_REQUEST),
+    )
+
+
+CHECK = Check(
+    name="wrong_status",
+    summary="A failed dependency does not become a status that blames or redirects the client.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

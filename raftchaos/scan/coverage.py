@@ -1,0 +1,139 @@
+"""The accounts of a scan: what each check has planned at each site, and what it has concluded from each trial.
+
+The status of a case is never set, but computed from these two. It is *passed* only if at least one trial was planned
+for it, and every planned trial has been judged as passed. Whatever is forgotten therefore ends as *not tested*.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.model.api.scan_report import CaseStatus, Severity
+from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
+from raftchaos.scan.check import BaseCheck, Judgment, Weakness, errors_of
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.results import Dependency, Finding
+
+
+def fingerprint(check: str, trial: AnyTrial, weakness: Weakness) -> str:
+    """Return the identifier that all weaknesses with one root cause share."""
+    return ":".join(filter(None, (check, trial.site.dependency, weakness.cause)))
+
+
+@dataclass
+class _CasePlan:
+    trials: dict[bytes, AnyTrial] = field(default_factory=dict)
+    exemptions: list[Exemption] = field(default_factory=list)
+
+
+class _Sighting(NamedTuple):
+    check: BaseCheck
+    trial: AnyTrial
+    weakness: Weakness
+
+
+class Coverage:
+    """Collects plans and judgments, and derives the cases and the findings from them."""
+
+    def __init__(self) -> None:
+        self._plans: defaultdict[tuple[str, Site], _CasePlan] = defaultdict(_CasePlan)
+        self._judgments: dict[tuple[str, bytes], Exemption | None] = {}
+        self._sightings: defaultdict[tuple[str, bytes], dict[str, _Sighting]] = defaultdict(dict)
+        """The confirmed weaknesses of each check and trial, by their fingerprints."""
+
+    def plan(self, check: str, site: Site, items: Sequence[AnyTrial | Exemption]) -> None:
+        """Record the plan of a case. The trials of its earlier plans stay, but not their exemptions."""
+        plan = self._plans[check, site]
+        plan.exemptions = [item for item in items if isinstance(item, Exemption)]
+        plan.trials.update((item.key, item) for item in items if not isinstance(item, Exemption))
+
+    def forget_unplanned(self) -> None:
+        """Drop the cases that have no trial. The next round of planning adds those again whose sites still exist."""
+        for key in [key for key, plan in self._plans.items() if not plan.trials]:
+            del self._plans[key]
+
+    def conclude(self, check: BaseCheck, trial: AnyTrial, judgment: Judgment) -> None:
+        """Record the judgment of a trial. A weakness must have been confirmed."""
+        key = (check.name, trial.key)
+        if not check.needs_reproduction:  # Nothing but the history supports such a weakness, so the latest one counts.
+            self._sightings.pop(key, None)
+        if isinstance(judgment, Weakness):
+            self._sightings[key][fingerprint(check.name, trial, judgment)] = _Sighting(check, trial, judgment)
+        else:
+            self._judgments[key] = judgment
+        if isinstance(judgment, Weakness) or judgment is Gap.NOT_REPRODUCED:
+            self._charge_to_cases(check.name, trial)
+
+    def _charge_to_cases(self, check: str, trial: AnyTrial) -> None:
+        """Keep the cases at a trial's site from passing, if none of them has planned the trial."""
+        plans = [plan for (name, site), plan in self._plans.items() if name == check and trial.site.includes(site)]
+        if not any(trial.key in plan.trials for plan in plans):
+            for plan in plans or [self._plans[check, trial.site]]:
+                plan.trials[trial.key] = trial
+
+    def is_known(self, fingerprint: str) -> bool:
+        """Return whether a finding has this fingerprint."""
+        return any(fingerprint in sightings for sightings in self._sightings.values())
+
+    def has_finding(self, check: str, dependency: str) -> bool:
+        """Return whether a check has any finding for a dependency."""
+        return any(
+            sighting.check.name == check and sighting.trial.site.dependency == dependency
+            for sightings in self._sightings.values()
+            for sighting in sightings.values()
+        )
+
+    def findings(self, dependencies: Sequence[Dependency]) -> tuple[Finding, ...]:
+        """Return one finding for each root cause, the most severe first."""
+        by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)
+        for sightings in self._sightings.values():
+            for key, sighting in sightings.items():
+                by_fingerprint[key].append(sighting)
+        findings = [_finding(sightings, dependencies) for sightings in by_fingerprint.values()]
+        return tuple(sorted(findings, key=lambda finding: list(Severity).index(finding.severity)))
+
+    def cases(self, unfinished: Gap = Gap.CANCELED) -> tuple[Case, ...]:
+        """Return all cases. `unfinished` is the reason for the trials that have not been judged."""
+        return tuple(self._case(check, site, plan, unfinished) for (check, site), plan in self._plans.items())
+
+    def _case(self, check: str, site: Site, plan: _CasePlan, unfinished: Gap) -> Case:
+        failed_trials = [trial for key, trial in plan.trials.items() if (check, key) in self._sightings]
+        if failed_trials:
+            fingerprints = dict.fromkeys(name for trial in failed_trials for name in self._sightings[check, trial.key])
+            return Case(
+                check, site, CaseStatus.FINDING, tuple(trial.name for trial in failed_trials), tuple(fingerprints)
+            )
+        judgments = {key: self._judgments.get((check, key), unfinished) for key in plan.trials}
+        passed_trials = tuple(plan.trials[key].name for key, judgment in judgments.items() if judgment is None)
+        exemptions = [*plan.exemptions, *(judgment for judgment in judgments.values() if judgment is not None)]
+        gaps = [exemption for exemption in exemptions if not isinstance(exemption, NotApplicable)]
+        if passed_trials and not gaps:
+            return Case(check, site, CaseStatus.PASSED, passed_trials)
+        reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
+        if isinstance(reason, Gap):
+            return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
+        status = CaseStatus.NOT_TESTED if gaps else CaseStatus.NOT_APPLICABLE
+        return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
+
+
+def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency]) -> Finding:
+    check, trial, weakness = sightings[0]
+    finding = Finding(
+        fingerprint=fingerprint(check.name, trial, weakness),
+        check=check.name,
+        cause=weakness.cause,
+        severity=min((sighting.weakness.severity for sighting in sightings), key=list(Severity).index),
+        sites=tuple(sighting.trial.site for sighting in sightings),
+        evidence=weakness.evidence,
+        further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
+        replay=str(Replay.of(check.name, trial)),
+    )
+    by_name = {dependency.name: dependency for dependency in dependencies}
+    dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))
+    with errors_of(check):
+        return replace(finding, description=check.describe(finding, dependency))

@@ -1,0 +1,268 @@
+"""The main loop of every scan: learn, plan, run, judge, confirm, conclude.
+
+The engine names no check and no kind of workload. It knows them only through `BaseCheck` and `Workload`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from enum import Enum, auto
+from typing import Any, Final
+
+from raftchaos.errors import FaultRefused, ScanEnded, UsageError
+from raftchaos.model.api.scan_report import CaseStatus
+from raftchaos.scan.agenda import Agenda, ReplayAgenda
+from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
+from raftchaos.scan.check import BaseCheck, Judgment, Weakness, errors_of
+from raftchaos.scan.coverage import Coverage, fingerprint
+from raftchaos.scan.progress import FindingConfirmed, ScanEvent, TrialStarted
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.results import ScanResult
+from raftchaos.scan.tracer import now
+from raftchaos.scan.workloads.base import AnyHistory, Workload
+
+log = logging.getLogger(__name__)
+
+_QUICK_TRIAL_SECONDS: Final = 0.5
+"""A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
+_MAX_FAILED_REPRODUCTIONS: Final = 2
+"""How often a weakness that does not reproduce is tried in one kind of trial, before it is given up."""
+
+
+class _Reproduction(Enum):
+    """The result of an attempt to reproduce a weakness."""
+
+    CONFIRMED = auto()
+    REFUTED = auto()
+    """The faults took effect again, and the check saw no weakness."""
+    INCONCLUSIVE = auto()
+    """The control failed, the faults did not take effect, or the check saw another weakness."""
+
+
+class Engine:
+    """Runs the trials that checks plan for a workload.
+
+    Args:
+        checks: Checks of the kind that the workload takes.
+        budget_seconds: The time after which the remaining cases are not tested.
+        on_event: Receives the progress.
+        replay: The only trial to run. Its check must be among `checks`.
+    """
+
+    def __init__(
+        self,
+        workload: Workload[Any, Any, Any],
+        checks: Sequence[BaseCheck],
+        budget_seconds: float,
+        on_event: Callable[[ScanEvent], None] = lambda event: None,
+        replay: Replay | None = None,
+    ) -> None:
+        self._workload = workload
+        self._budget_seconds = budget_seconds
+        self._on_event = on_event
+        self._coverage = Coverage()
+        if replay is None:
+            self._agenda = Agenda(workload, checks, self._coverage)
+        else:
+            self._agenda = ReplayAgenda(workload, checks, self._coverage, replay)
+        self._canceled = asyncio.Event()
+        self._attempts: Counter[bytes] = Counter()
+        self._disturbed_dependencies: set[str] = set()
+        self._failed_reproductions: defaultdict[tuple[str, object], list[_Reproduction]] = defaultdict(list)
+
+    def cancel(self) -> None:
+        """Make `run` stop, and return what it has found so far."""
+        self._canceled.set()
+
+    async def run(self) -> ScanResult:
+        """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
+        started_at = now()
+        stopped_by = await self._run_within_budget()
+        self._judge_last_revisions()
+        self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
+        cases = self._coverage.cases(stopped_by or Gap.CANCELED)
+        dependencies = self._workload.dependencies()
+        result = ScanResult(
+            dependencies=dependencies,
+            findings=self._coverage.findings(dependencies),
+            cases=cases,
+            undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
+            trials=len(self._attempts),
+            duration_seconds=now() - started_at,
+            stopped_by=stopped_by,
+        )
+        return self._workload.complete(self._agenda.complete(result))
+
+    async def _run_within_budget(self) -> Gap | None:
+        scanning = asyncio.create_task(self._scan())
+        cancellation = asyncio.create_task(self._canceled.wait())
+        try:
+            await asyncio.wait(
+                [scanning, cancellation], timeout=self._budget_seconds, return_when=asyncio.FIRST_COMPLETED
+            )
+        finally:
+            scanning.cancel()
+            cancellation.cancel()
+            await asyncio.wait([scanning, cancellation])
+            with contextlib.suppress(ScanEnded):  # The peer has reverted the faults in that case.
+                await self._workload.tracer.revert_all()
+        if not scanning.cancelled():
+            return scanning.result()
+        return Gap.CANCELED if self._canceled.is_set() else Gap.OUT_OF_TIME
+
+    async def _scan(self) -> Gap | None:
+        """Run all trials, and return None, or the reason why that is impossible."""
+        try:
+            await self._workload.learn()
+            while batch := self._next_batch():
+                if batch := [trial for trial in batch if not self._skip_if_pointless(trial)]:
+                    await self._judge_late_damage(batch)
+                    await self._run_batch(batch)
+            await self._judge_late_damage(())
+        except ScanStopped as stop:
+            return stop.reason
+        except ScanEnded:
+            return Gap.CANCELED
+        return None
+
+    # ---- Running
+
+    def _next_batch(self) -> Sequence[AnyTrial]:
+        if not self._agenda.pending:
+            self._agenda.plan()
+        pending = list(self._agenda.pending.values())
+        return self._workload.next_batch(pending) if pending else ()
+
+    def _skip_if_pointless(self, trial: AnyTrial) -> bool:
+        planners = self._agenda.planners_of(trial)
+        have_findings = all(self._coverage.has_finding(check, trial.site.dependency) for check in planners)
+        reason = self._workload.reason_to_skip(trial, has_similar_finding=bool(planners) and have_findings)
+        if reason is not None:
+            self._skip(trial, reason)
+        return reason is not None
+
+    def _skip(self, trial: AnyTrial, reason: Gap) -> None:
+        for check in self._agenda.judges_of(trial):
+            self._coverage.conclude(check, trial, reason)
+        self._agenda.finish(trial)
+
+    async def _run_batch(self, batch: Sequence[AnyTrial]) -> None:
+        first = batch[0]
+        finished_count = len(self._attempts)
+        planned_count = finished_count + len(self._agenda.pending)
+        self._on_event(TrialStarted(first.site, self._agenda.planners_of(first), finished_count, planned_count))
+        try:
+            for history in await self._workload.run(batch):
+                await self._conclude(history)
+        except (UsageError, FaultRefused) as error:
+            await self._workload.tracer.revert_all()
+            for trial in batch:
+                if trial.key in self._agenda.pending:
+                    log.warning("The trial %s was skipped: %s", trial.name, error.message)
+                    self._skip(trial, Gap.FAULT_REFUSED)
+
+    # ---- Judging
+
+    async def _conclude(self, history: AnyHistory) -> None:
+        """Let the checks judge a history. Its trial stays pending if it must run again."""
+        trial = history.trial
+        self._attempts[trial.key] += 1
+        if history.took_effect:
+            self._disturbed_dependencies.add(trial.site.dependency)
+        for check in self._agenda.judges_of(trial):
+            judgment = None
+            if history.took_effect or check.judges_aftermath:
+                judgment = await self._confirmed_judgment(check, history)
+            self._record(check, history, judgment)
+        if history.took_effect or self._attempts[trial.key] >= self._workload.attempts_allowed(trial):
+            self._agenda.finish(trial)
+
+    async def _judge_late_damage(self, upcoming: Sequence[AnyTrial]) -> None:
+        await self._workload.look_for_late_damage(upcoming)
+        for check, history in self._revisions():
+            self._revise(check, history, await self._confirmed_judgment(check, history))
+
+    def _judge_last_revisions(self) -> None:
+        """Judge what can no longer be reproduced, such as the fault that has left the target down for good."""
+        for check, history in self._revisions():
+            self._revise(check, history, self._judge(check, history))
+
+    def _revisions(self) -> list[tuple[BaseCheck, AnyHistory]]:
+        return [
+            (check, history)
+            for history in self._workload.take_revisions()
+            for check in self._agenda.judges_of(history.trial)
+            if check.judges_aftermath
+        ]
+
+    def _revise(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        """Record a later judgment. Without a reproduction, it cannot turn the result of one into a pass."""
+        if judgment is not None or not check.needs_reproduction:
+            self._record(check, history, judgment)
+
+    def _judge(self, check: BaseCheck, history: AnyHistory) -> Judgment:
+        with errors_of(check):
+            return self._workload.judge(check, history)
+
+    def _record(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
+        if not isinstance(judgment, Weakness):
+            self._coverage.conclude(check, history.trial, judgment or history.gap)
+            return
+        key = fingerprint(check.name, history.trial, judgment)
+        is_new = not self._coverage.is_known(key)
+        self._coverage.conclude(check, history.trial, judgment)
+        if check.judges_aftermath:
+            self._workload.note_damage(history)
+        if is_new:
+            findings = self._coverage.findings(self._workload.dependencies())
+            self._on_event(FindingConfirmed(next(finding for finding in findings if finding.fingerprint == key)))
+
+    # ---- Confirming
+
+    async def _confirmed_judgment(self, check: BaseCheck, history: AnyHistory) -> Judgment:
+        """Return a check's judgment, but a new weakness only if it can be reproduced."""
+        judgment = self._judge(check, history)
+        if not isinstance(judgment, Weakness) or not check.needs_reproduction:
+            return judgment
+        key = fingerprint(check.name, history.trial, judgment)
+        if self._coverage.is_known(key):
+            return judgment
+        failures = self._failed_reproductions[key, self._workload.kind_of(history.trial)]
+        if len(failures) >= _MAX_FAILED_REPRODUCTIONS:
+            return Gap.NOT_REPRODUCED
+        reproduction = await self._reproduce(check, history, judgment)
+        if reproduction is _Reproduction.CONFIRMED:
+            return judgment
+        failures.append(reproduction)
+        # A weakness that disappears when the service is given more time was only a delay.
+        if judgment.grace_seconds and reproduction is _Reproduction.REFUTED:
+            return None
+        return Gap.NOT_REPRODUCED
+
+    async def _reproduce(self, check: BaseCheck, history: AnyHistory, weakness: Weakness) -> _Reproduction:
+        """Confirm a weakness if a control without the faults goes well, and the same weakness then shows again."""
+        if not await self._workload.passes_control(history):
+            return _Reproduction.INCONCLUSIVE
+        if weakness.is_reproduced:
+            return _Reproduction.CONFIRMED
+        for _ in range(2):
+            started_at = now()
+            repetition = await self._workload.repeat(history, weakness.grace_seconds)
+            judgment = self._judge(check, repetition)
+            if judgment is None and repetition.took_effect:
+                return _Reproduction.REFUTED
+            if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
+                return _Reproduction.INCONCLUSIVE
+            if now() - started_at >= _QUICK_TRIAL_SECONDS:
+                break
+        return _Reproduction.CONFIRMED
+
+
+def _dependencies_in_use(cases: Iterable[Case]) -> set[str]:
+    """Return the dependencies that have a call or an event to which a check applies."""
+    sites = (case.site for case in cases if case.status is not CaseStatus.NOT_APPLICABLE)
+    return {site.dependency for site in sites if site.dependency and (site.call or site.event)}

@@ -1,0 +1,43 @@
+"""The outcome of sending one request during a scan."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from raftchaos.records.record import Integer, Record, Text
+
+
+class OutcomeKind(StrEnum):
+    """How a request ended."""
+
+    GOOD = "good"
+    """The response resembles those that the request gets without faults. A command or a function succeeded."""
+    BAD_STATUS = "bad_status"
+    """The response has an unexpected HTTP status."""
+    BAD_CONTENT = "bad_content"
+    """The response has the expected status, but does not resemble a good one in another respect."""
+    NO_RESPONSE = "no_response"
+    """The request had not ended when its timeout expired."""
+    NO_CONNECTION = "no_connection"
+    """The service refused the connection, or closed it without a complete response."""
+    EXIT_CODE = "exit_code"
+    """A command exited with a code other than 0."""
+    EXCEPTION = "exception"
+    """A function raised an exception."""
+
+
+class Outcome(Record, frozen=True):
+    """How a request ended. It holds no secrets, because it is stored and shown in reports."""
+
+    kind: OutcomeKind
+    status: Integer | None = None
+    """The HTTP status of the response, if there was one. It is set for good responses, too."""
+    exit_code: Integer | None = None
+    detail: Text = ""
+    """A short text for people, such as the exception or the way in which the content differed."""
+    lacks_content: bool = False
+    """Whether a good response lacks something that all responses without faults had."""
+
+    @property
+    def is_good(self) -> bool:
+        return self.kind is OutcomeKind.GOOD

@@ -1,0 +1,78 @@
+"""The history of a trial in which a request is sent."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftchaos.model.calls import Call
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.planning.trials import Trial
+
+
+@dataclass(frozen=True)
+class Response:
+    """How one send of a request ended, and after how long."""
+
+    request: str
+    outcome: Outcome
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """How a request fared when it was sent again and again after the faults had been reverted."""
+
+    seconds: float = 0.0
+    failed_requests: int = 0
+    last_failure: Outcome | None = None
+    succeeds: bool = True
+    """Whether the request succeeded in the end."""
+    is_disconnected: bool = False
+    """Whether the request succeeded only without a dependency, to which the service no longer even connected."""
+    exit_code: int | None = None
+    is_late: bool = False
+    """Whether the damage was noticed only after the service had seemed to recover."""
+
+    @property
+    def is_complete(self) -> bool:
+        return self.succeeds and not self.is_disconnected and self.exit_code is None
+
+
+@dataclass(frozen=True)
+class History:
+    """The events of one trial."""
+
+    trial: Trial
+    outcome: Outcome
+    """The outcome of the request. It is `NO_RESPONSE` if the request had not ended when the faults were reverted."""
+    seconds: float
+    """How long the request took or, without a response, how long it waited under the faults."""
+    took_effect: bool
+    """Whether the faults affected what they were meant for, and not only background traffic."""
+    calls: tuple[Call, ...] = ()
+    """The request's calls, in order. It is empty if requests overlapped, because calls cannot be attributed then."""
+    sent_at: float = 0.0
+    """When the request was sent, on the clock of `calls`."""
+    bystanders: tuple[Response, ...] = ()
+    recovery: Recovery = Recovery()
+    failed_sends: int = 0
+    """The number of sends that failed, if the trial keeps sending."""
+    has_pending_call: bool = False
+    """Whether the client had neither closed the connection of a held call, nor canceled the call, by the end."""
+    was_repeated: bool = False
+    """Whether a repetition ran at the same time, and was also still waiting at the end."""
+    has_all_calls: bool = True
+    """Whether the proxies could record every call."""
+
+    @property
+    def gap(self) -> Gap | None:
+        """The reason why no check can pass the trial, or None."""
+        if not self.took_effect:
+            return Gap.CALL_NOT_HIT
+        return None if self.has_all_calls else Gap.TOO_MANY_CALLS
+
+    @property
+    def affected_calls(self) -> list[Call]:
+        """The calls that met a fault at the trial's dependency."""
+        return [call for call in self.calls if call.fault_ids and call.proxy == self.trial.dependency]

@@ -1,0 +1,113 @@
+"""Which writes took effect, judging by their replies and by the fate of their transactions."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.model.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.protocols import traits_of
+
+_QUERY_WORDS: Final = frozenset(
+    {
+        *("search", "msearch", "query", "graphql", "find", "filter", "list", "lookup", "get", "mget", "count"),
+        *("check", "verify", "validate", "introspect", "token", "login", "auth", "preview", "render", "embeddings"),
+    }
+)
+"""Words that mark a POST as one that only reads, or whose effect does not matter if it happens twice.
+
+This is a guess. It can keep a weakness from being reported, but never lets a case pass.
+"""
+NOT_A_WRITE: Final = NotApplicable("not_a_write", "the call stores nothing")
+
+
+def words_of(name: str) -> list[str]:
+    """Split a name such as `POST /v1/getUser` or `INSERT audit_log` into lowercase words."""
+    spaced = "".join(
+        f" {letter}" if letter.isupper() and before.islower() else letter
+        for before, letter in zip(f" {name}", name, strict=False)
+    )
+    return "".join(letter if letter.isalpha() else " " for letter in spaced).lower().split()
+
+
+def is_query(name: str) -> bool:
+    """Return whether the last segment of a path, as in `POST /products/_search`, suggests that nothing is stored."""
+    return name.startswith("POST ") and not _QUERY_WORDS.isdisjoint(words_of(name.rpartition("/")[2]))
+
+
+def may_write(call: Call) -> bool:
+    """Return whether a call writes, or does not show what it does, as a Redis script or SQL's CALL."""
+    return call.kind in (CallKind.WRITE, CallKind.UNKNOWN) or (
+        call.kind is CallKind.BLOCKING and not call.is_idempotent
+    )
+
+
+def surely_writes(call: Call, profile: RequestProfile) -> bool:
+    """Return whether a call writes. A statement shows that, whereas a POST may be a query."""
+    if not traits_of(call.protocol).is_http:
+        return call.kind is CallKind.WRITE
+    is_for_query = profile.is_concurrent and (not profile.writes or is_query(profile.name))
+    return call.kind is CallKind.WRITE and not is_query(call.name) and not is_for_query
+
+
+def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
+    """Return each call that makes writes permanent if it succeeds, together with those writes.
+
+    That is a COMMIT with the accepted writes of its transaction, or a write outside of a transaction with itself.
+    """
+    result: list[tuple[Call, list[Call]]] = []
+    uncommitted: dict[int, list[Call]] = defaultdict(list)
+    for call in calls:
+        if may_write(call) and not call.in_transaction:
+            result.append((call, [call]))
+        elif may_write(call) and call.outcome is CallOutcome.ANSWERED:
+            uncommitted[call.connection].append(call)
+        elif call.kind is CallKind.COMMIT:
+            result.append((call, uncommitted.pop(call.connection, [])))
+        elif call.kind is CallKind.ROLLBACK or (call.outcome is CallOutcome.ERROR and call.in_transaction):
+            # After an error, PostgreSQL answers COMMIT by rolling back.
+            uncommitted.pop(call.connection, None)
+    return result
+
+
+def stored_writes(calls: Iterable[Call]) -> list[Call]:
+    """Return the writes (see `may_write`) that are confirmed as permanent, and that changed something."""
+    return [
+        write
+        for final_call, writes in transactions(calls)
+        if final_call.outcome is CallOutcome.ANSWERED
+        for write in writes
+        if write.rows_changed != 0
+    ]
+
+
+class CommitPoint(NamedTuple):
+    """A call by which a request makes writes permanent."""
+
+    call: DistinctCall
+    selector: dict[str, str]
+    """Selects it among the calls of its name. A COMMIT is selected by the call before it."""
+    writes: Sequence[Call]
+
+
+def commit_points(profile: RequestProfile, call: DistinctCall) -> list[CommitPoint] | Exemption:
+    """Return the commit points that a call is, or that make it permanent, or else the reason why there are none."""
+    if not may_write(call.example) and call.kind is not CallKind.COMMIT:
+        return NOT_A_WRITE
+    if call.kind is CallKind.UNKNOWN and (gap := traits_of(call.protocol).unreadable):
+        return gap
+    if not call.is_regular:
+        return Gap.UNATTRIBUTED_CALL if call.occurrence is Occurrence.UNCERTAIN else Gap.COLD_CALL
+    points = []
+    for final_call, writes in transactions(profile.last_calls):
+        if writes and call.key in map(call_key, (final_call, *writes)):
+            after = final_call.previous_name if final_call.kind is CallKind.COMMIT else ""
+            points.append(
+                CommitPoint(profile.all_calls[call_key(final_call)], {"after": after} if after else {}, writes)
+            )
+    if call.kind is CallKind.COMMIT:
+        return points or NOT_A_WRITE
+    return points or NotTested("never_committed", "the write was not committed even without faults")

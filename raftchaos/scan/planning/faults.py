@@ -1,0 +1,124 @@
+"""The trials that checks choose from. Checks that choose the same trial share it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from typing import Any, Final
+
+from raftchaos.model.calls import AMQP_PUBLISH_CALL, CallKind, CallProtocol
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.protocols import traits_of
+
+_COMMAND_SAMPLE_SIZE: Final = 3
+CONCURRENT_REQUESTS: Final = 12
+"""The number of requests that saturate a service. It fills the common pools of up to ten."""
+_OVERLAP_DELAY_MS: Final = 30
+"""It is longer than a service takes to accept a dozen requests, and shorter than the usual timeouts of caches."""
+_PREPARATIONS: Final = {
+    Occurrence.ON_NEW_CONNECTION: Preparation.RECONNECT,
+    Occurrence.AFTER_START: Preparation.RESTART,
+}
+
+
+def is_affordable(profile: RequestProfile, call: DistinctCall) -> bool:
+    """Return whether a call gets the trials that suit any call. In a test command, only a few calls do.
+
+    Those are evenly spread, because the first one usually comes from a fixture with its own client.
+    """
+    if profile.is_concurrent:
+        return True
+    calls = profile.calls_to(call.dependency)
+    calls = [other for other in calls if other.kind is not CallKind.CONTROL] or calls
+    steps = _COMMAND_SAMPLE_SIZE - 1
+    return bool(calls) and any(calls[step * (len(calls) - 1) // steps] == call for step in range(steps + 1))
+
+
+def trial_at(profile: RequestProfile, call: DistinctCall, fault: TrialFault, stage: Stage) -> Trial:
+    """Return the trial of a fault at a call, with whatever it takes to make the request reach that call."""
+    return Trial(
+        profile.name,
+        call.dependency,
+        (fault,),
+        stage if call.occurrence is Occurrence.ALWAYS else max(stage, Stage.LASTING_FAILURE),
+        call.name,
+        preparation=_PREPARATIONS.get(call.occurrence, Preparation.NONE),
+        context=outage(profile, [call.fallback_for]).faults if call.fallback_for else (),
+    )
+
+
+def fault_at(call: DistinctCall, fault_type: str, parameters: dict[str, Any], **selector: int | str) -> TrialFault:
+    """Return a fault that selects the calls with the name of `call`. `selector` adds `number`, `count` or `after`."""
+    return TrialFault(fault_type, call.dependency, fault_type, {**parameters, "call": {"name": call.name, **selector}})
+
+
+def single_failure(
+    profile: RequestProfile, call: DistinctCall, fault_type: str, parameters: dict[str, Any], **selector: int | str
+) -> Trial:
+    """Return the trial in which a fault affects a call once."""
+    fault = fault_at(call, fault_type, parameters, count=1, **selector)
+    return trial_at(profile, call, fault, Stage.SINGLE_FAILURE)
+
+
+def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: str) -> list[Trial]:
+    """Return the trials in which a call fails whenever it is tried: by a reset and, if possible, by an error reply."""
+    faults = [fault_at(call, "reset_peer", {}, **selector)]
+    has_error_reply = call.protocol is not CallProtocol.AMQP or call.name == AMQP_PUBLISH_CALL
+    error_reply = traits_of(call.protocol).error_reply
+    if error_reply is not None and call.kind in (CallKind.READ, CallKind.WRITE) and has_error_reply:
+        faults.append(fault_at(call, error_reply.type, error_reply.parameters, **selector))
+    needs_outcome = profile.writes or not profile.is_concurrent
+    return [
+        dataclasses.replace(trial_at(profile, call, fault, Stage.LASTING_FAILURE), needs_outcome=needs_outcome)
+        for fault in faults
+    ]
+
+
+def resets(profile: RequestProfile, call: DistinctCall) -> list[Trial]:
+    """Return the mildest trials in which the connection of a call is reset."""
+    if not call.is_regular:
+        return lasting_failures(profile, call)[:1]
+    return [single_failure(profile, call, "reset_peer", {}, **selector) for selector in _first_and_last(call)]
+
+
+def held_calls(profile: RequestProfile, call: DistinctCall) -> list[Trial]:
+    """Return the trials in which a call gets no reply. For a connect, the server accepts and then stays silent."""
+    if call.kind is CallKind.CONNECT:
+        # Such a server holds the first step of the handshake, so the two share their trial.
+        steps = (step for step in profile.other_calls if step.kind is CallKind.HANDSHAKE)
+        call = next((step for step in steps if step.dependency == call.dependency), call)
+    if call.occurrence is not Occurrence.ALWAYS:
+        return [trial_at(profile, call, fault_at(call, "blackhole", {}), Stage.SLOW)]
+    stage = Stage.HELD_CALL if profile.is_concurrent else Stage.SLOW
+    selectors = _first_and_last(call) if profile.is_concurrent else [{}]
+    faults = [fault_at(call, "blackhole", {}, count=1, **selector) for selector in selectors]
+    return [Trial(profile.name, call.dependency, (fault,), stage, call.name, Procedure.HOLD) for fault in faults]
+
+
+def _first_and_last(call: DistinctCall) -> list[dict[str, int]]:
+    """Return their selectors. Calls of one name, such as GET in Redis, often come from different places in the code."""
+    return [{}, {"number": call.count}] if call.count > 1 else [{}]
+
+
+def outage(profile: RequestProfile, dependencies: Sequence[str]) -> Trial:
+    """Return the trial in which dependencies are down: all of their connections are reset, even idle and new ones."""
+    faults = tuple(TrialFault(f"reset_peer-{index}", name, "reset_peer") for index, name in enumerate(dependencies))
+    return Trial(profile.name, dependencies[-1], faults, Stage.OUTAGE)
+
+
+def half_open(profile: RequestProfile, dependency: str) -> Trial:
+    """Return the trial in which the open connections to a dependency go silent, while new ones work."""
+    fault = TrialFault("half_open", dependency, "half_open")
+    return Trial(profile.name, dependency, (fault,), Stage.SLOW, procedure=Procedure.KEEP_SENDING)
+
+
+def brief_delay(dependency: str, calls: int) -> TrialFault:
+    """Return a fault that delays the next calls just enough for those of concurrent requests to overlap."""
+    return TrialFault("latency", dependency, "latency", {"latencyMs": _OVERLAP_DELAY_MS, "call": {"count": calls}})
+
+
+def hang(profile: RequestProfile, dependency: str) -> Trial:
+    """Return the trial in which a dependency replies to no call."""
+    return Trial(profile.name, dependency, (TrialFault("blackhole", dependency, "blackhole"),), Stage.SLOW)

@@ -1,0 +1,77 @@
+"""The knowledge of a scan, which is all that checks may base their plans and judgments on."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.irregular_calls import with_fallback_calls
+from raftchaos.scan.planning.learning import SETUP_KINDS, Background, DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.settings import ScanSettings
+
+
+@dataclass(frozen=True)
+class PastTrial:
+    """The part of a history that is kept. Its calls are not, because there may be thousands."""
+
+    trial: Trial
+    outcome: Outcome
+    seconds: float
+    affected_calls: int
+    has_pending_call: bool
+    reached_dependencies: frozenset[str]
+
+
+@dataclass
+class Knowledge:
+    """The settings of a scan, what it has learned, and the trials that have taken effect."""
+
+    settings: ScanSettings
+    background: Background = field(default_factory=Background)
+    profiles: dict[str, RequestProfile] = field(default_factory=dict)
+    """The profile of each request, by its name."""
+    client_libraries: dict[str, str] = field(default_factory=dict)
+    """The client library of each dependency, as far as its handshake has revealed it."""
+    past: dict[bytes, PastTrial] = field(default_factory=dict)
+    """The trials that have taken effect, by their keys."""
+
+    @property
+    def working_profiles(self) -> list[RequestProfile]:
+        """The profiles of the requests that succeed without faults. Only these are scanned."""
+        return [profile for profile in self.profiles.values() if profile.outcome.is_good]
+
+    def remember(self, history: History) -> None:
+        """Add a trial that has taken effect, and the calls that it has revealed."""
+        trial = history.trial
+        if trial.stage is Stage.OUTAGE and len(trial.faults) == 1 and history.outcome.is_good:
+            self.profiles[trial.request] = with_fallback_calls(self.profiles[trial.request], history)
+        # A connection alone proves little, since pools open them on their own.
+        reached = frozenset(call.proxy for call in history.calls if call.kind not in SETUP_KINDS)
+        self.past[history.trial.key] = PastTrial(
+            history.trial,
+            history.outcome,
+            history.seconds,
+            len(history.affected_calls),
+            history.has_pending_call,
+            reached,
+        )
+
+    def representative(self, profile: RequestProfile, call: DistinctCall) -> RequestProfile:
+        """Return the request whose trials decide a call. Requests that share a connection also share its setup."""
+        if call.occurrence is not Occurrence.ON_NEW_CONNECTION:
+            return profile
+        connections = {
+            (dependency, number) for dependency, number in profile.connections if dependency == call.dependency
+        }
+        sharing = (other for other in self.working_profiles if connections & other.connections)
+        return next((other for other in sharing if call.key in other.all_calls), profile)
+
+    def past_trials(self, request: str, dependency: str) -> list[PastTrial]:
+        """Return the trials of a request in which only this dependency had a fault."""
+        return [
+            past
+            for past in self.past.values()
+            if past.trial.request == request and past.trial.dependencies == (dependency,)
+        ]

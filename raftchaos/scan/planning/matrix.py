@@ -1,0 +1,71 @@
+"""The matrix of requests and dependencies: which dependencies a request needs, alone or in pairs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.model.api.scan_report import Need
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.planning.faults import outage
+from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
+from raftchaos.scan.planning.learning import Occurrence, RequestProfile
+from raftchaos.scan.planning.minimal_sets import FaultSet, SearchState, SetResult, search_minimal_sets
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.results import DependencyNeed
+
+_MAX_SIMULTANEOUS_OUTAGES: Final = 2
+"""A fallback that has a fallback of its own is rare, and the number of sets grows quickly."""
+
+
+def plan(profile: RequestProfile, knowledge: Knowledge) -> list[Trial]:
+    """Return the outages that can be tried next. Further ones may follow from their results."""
+    return [outage(profile, dependencies) for dependencies in _search(profile, knowledge).untried]
+
+
+def needs(profile: RequestProfile, dependencies: Sequence[str], knowledge: Knowledge) -> tuple[DependencyNeed, ...]:
+    """Return a request's row of the matrix."""
+    outages = _past_outages(profile, knowledge)
+    return tuple(_need(profile, dependency, outages.get((dependency,)), knowledge) for dependency in dependencies)
+
+
+def _need(profile: RequestProfile, dependency: str, outage: PastTrial | None, knowledge: Knowledge) -> DependencyNeed:
+    occurrences = {call.occurrence for call in profile.all_calls.values() if call.dependency == dependency}
+    if outage is None:
+        if not occurrences and profile.outcome.is_good:
+            return DependencyNeed(dependency, Need.UNUSED)
+        return DependencyNeed(dependency, Need.FALLBACK if Occurrence.AS_FALLBACK in occurrences else Need.UNKNOWN)
+    if outage.outcome.kind is OutcomeKind.NO_RESPONSE and outage.seconds < knowledge.settings.timeout_seconds:
+        need = Need.UNKNOWN
+    elif not outage.outcome.is_good:
+        need = Need.REQUIRED
+    else:
+        need = Need.DEGRADED if outage.outcome.lacks_content else Need.OPTIONAL
+    return DependencyNeed(dependency, need, outage.outcome, outage.seconds)
+
+
+def failing_combinations(profile: RequestProfile, knowledge: Knowledge) -> tuple[FaultSet, ...]:
+    """Return the sets of optional dependencies without which the request fails."""
+    return tuple(dependencies for dependencies in _search(profile, knowledge).failing if len(dependencies) > 1)
+
+
+def _past_outages(profile: RequestProfile, knowledge: Knowledge) -> dict[FaultSet, PastTrial]:
+    return {
+        past.trial.dependencies: past
+        for past in knowledge.past.values()
+        if past.trial.request == profile.name and past.trial.stage is Stage.OUTAGE
+    }
+
+
+def _search(profile: RequestProfile, knowledge: Knowledge) -> SearchState:
+    # If a call may be background traffic, only an outage shows whether the request needs it.
+    usual_calls = (
+        call for call in profile.all_calls.values() if call.occurrence in (Occurrence.ALWAYS, Occurrence.UNCERTAIN)
+    )
+    results: dict[FaultSet, SetResult] = {(): SetResult(True, frozenset(call.dependency for call in usual_calls))}
+    for dependencies, past in _past_outages(profile, knowledge).items():
+        results[dependencies] = SetResult(past.outcome.is_good, past.reached_dependencies)
+    # Fallbacks come last, so that a finding about a pair names the dependency that failed last.
+    fallbacks = sorted(set().union(*(result.reached_dependencies for result in results.values())))
+    dependency_by_fault = {name: name for name in (*profile.dependencies, *fallbacks)}
+    return search_minimal_sets(dependency_by_fault, results, _MAX_SIMULTANEOUS_OUTAGES)

@@ -1,0 +1,77 @@
+"""The order in which the trials of a scan run."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.trials import Preparation, Stage, Trial
+
+_FIRST_COMMAND_TRIALS: Final = 4
+"""The trials of a command for one dependency and stage that keep their turn, so that each stage gets some time."""
+_FIRST_HELD_CALLS: Final = 8
+"""The same for the held calls of a request, which take a timeout each if the service cannot overlap them."""
+_MAX_OVERLAPPING_TRIALS: Final = 24
+"""The number of trials whose calls are held at once. Each needs two faults, and a session allows 64."""
+
+
+class Schedule:
+    """Chooses among the pending trials of requests."""
+
+    def __init__(self, knowledge: Knowledge) -> None:
+        self._knowledge = knowledge
+        self._turns: dict[bytes, int] = {}
+        """The position of each trial among those with the same request, dependency and stage."""
+        self._similar_trials: Counter[tuple[str, str, Stage]] = Counter()
+        self._groups: dict[bytes, int] = {}
+        """Held calls overlap only within a group."""
+        self._fatal_targets: set[tuple[str, str]] = set()
+
+    def next_batch(self, pending: Sequence[Trial]) -> list[Trial]:
+        """Return the next trial, or several whose held calls may overlap."""
+        for trial in pending:
+            if trial.key not in self._turns:
+                similar = (trial.request, trial.dependency, trial.stage)
+                self._turns[trial.key] = self._similar_trials[similar]
+                self._similar_trials[similar] += 1
+        first = min(pending, key=self._rank)
+        if first.stage is not Stage.HELD_CALL:
+            return [first]
+        overlapping = [
+            trial
+            for trial in pending
+            if self._rank(trial) == self._rank(first) and self._groups.get(trial.key) == self._groups.get(first.key)
+        ]
+        return sorted(overlapping, key=self._launch_rank)[:_MAX_OVERLAPPING_TRIALS]
+
+    def separate(self, batch: Sequence[Trial]) -> None:
+        """Keep trials that have disturbed each other apart: by dependency or, if they have only one, in two halves."""
+        dependencies = list(dict.fromkeys(trial.dependency for trial in batch))
+        first_group = 1 + max(self._groups.values(), default=0)
+        for position, trial in enumerate(batch):
+            part = dependencies.index(trial.dependency) if len(dependencies) > 1 else 2 * position // len(batch)
+            self._groups[trial.key] = first_group + part
+
+    def postpone_similar(self, trial: Trial) -> None:
+        """Run the other trials of this request and dependency last, because this one has left the service broken."""
+        self._fatal_targets.add((trial.request, trial.dependency))
+
+    def _rank(self, trial: Trial) -> tuple[bool, bool, Stage]:
+        turn = self._turns[trial.key]
+        if self._knowledge.profiles[trial.request].is_concurrent:
+            is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
+        else:
+            is_deferred = turn >= _FIRST_COMMAND_TRIALS
+        is_fatal = (trial.request, trial.dependency) in self._fatal_targets
+        return (trial.preparation is Preparation.RESTART, is_deferred or is_fatal, trial.stage)
+
+    def _launch_rank(self, trial: Trial) -> tuple[int, int]:
+        """Order trials so that held calls block as few of the later launches as possible.
+
+        Each request and dependency gets one trial before any gets a second, since a pool may have few connections.
+        Later calls are held first, because a request can still reach its earlier calls then, but not the reverse.
+        """
+        dependencies = list(dict.fromkeys(name for name, _ in self._knowledge.profiles[trial.request].all_calls))
+        return (self._turns[trial.key], -dependencies.index(trial.dependency))

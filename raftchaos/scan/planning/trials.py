@@ -1,0 +1,104 @@
+"""The trials of requests, which checks plan and procedures carry out."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, IntEnum, auto
+from functools import cached_property
+
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.records.record import pack
+from raftchaos.scan.cases import Site
+
+
+class Stage(IntEnum):
+    """The order in which trials run. Early trials are quick, and do the least damage that could disturb later ones."""
+
+    SINGLE_FAILURE = auto()
+    """One call fails once."""
+    HELD_CALL = auto()
+    """One call gets no reply."""
+    OUTAGE = auto()
+    """A whole dependency is down."""
+    LASTING_FAILURE = auto()
+    """One call fails however often it is tried."""
+    SLOW = auto()
+    """The trial takes seconds, and cannot overlap with others."""
+
+
+class Procedure(Enum):
+    """The way in which a trial is carried out."""
+
+    SEND = auto()
+    """Send the request once, and wait for it to end."""
+    HOLD = auto()
+    """Send the request, and wait while its call is held. Trials of this kind overlap with each other."""
+    KEEP_SENDING = auto()
+    """Send the request again and again, until it succeeds or the time for recovery has passed."""
+    SATURATE = auto()
+    """Send the request many times at once, and then send the trial's bystanders."""
+
+
+class Preparation(Enum):
+    """What brings about a call that the request does not make every time."""
+
+    NONE = auto()
+    RECONNECT = auto()
+    """Reset the open connections, and send the request until it needs a new one."""
+    RESTART = auto()
+    """Restart the service, which empties the caches in its memory."""
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A request with a chosen set of faults."""
+
+    request: str
+    dependency: str
+    """The dependency that a finding would name."""
+    faults: tuple[TrialFault, ...]
+    stage: Stage
+    call: str = ""
+    """The name of the call that the faults select, or an empty string if they affect the whole dependency."""
+    procedure: Procedure = Procedure.SEND
+    needs_outcome: bool = True
+    """Whether the faults stay until the request has ended. Otherwise its first second or two tell enough."""
+    bystanders: tuple[str, ...] = ()
+    """Other requests, which do not use the dependency."""
+    preparation: Preparation = Preparation.NONE
+    context: tuple[TrialFault, ...] = ()
+    """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
+
+    @cached_property
+    def site(self) -> Site:
+        """The place of the faults."""
+        return Site(self.request, self.dependency, self.call)
+
+    @property
+    def name(self) -> str:
+        """The procedure, the request and the faults, such as "hold GET /cart: blackhole at redis (name=GET)"."""
+        faults = " + ".join(map(_fault_name, (*self.context, *self.faults)))
+        return f"{self.procedure.name.lower()} {self.request}: {faults}"
+
+    @cached_property
+    def key(self) -> bytes:
+        """A value that is equal for trials that do the same, so that checks can share them."""
+        return pack((self.request, self.faults, self.procedure.name, self.preparation.name, self.context))
+
+    @property
+    def dependencies(self) -> tuple[str, ...]:
+        """The dependencies that have a fault."""
+        return tuple(fault.proxy for fault in (*self.context, *self.faults))
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """All requests that the trial sends."""
+        return (self.request, *self.bystanders)
+
+    def has_fault(self, *fault_types: str) -> bool:
+        return any(fault.type in fault_types for fault in self.faults)
+
+
+def _fault_name(fault: TrialFault) -> str:
+    selector = ", ".join(f"{key}={value}" for key, value in fault.parameters.get("call", {}).items())
+    return f"{fault.type} at {fault.proxy} ({selector})" if selector else f"{fault.type} at {fault.proxy}"

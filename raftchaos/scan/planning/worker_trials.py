@@ -1,0 +1,271 @@
+"""Plans the scan of a worker: the size of its backlog, its trials, and the proxy faults of each trial."""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from raftchaos.model.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtocol
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.cases import Gap, Site
+from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.results import Dependency
+from raftchaos.scan.settings import WorkerSettings
+
+PAUSE_SECONDS: Final = 8.0
+"""It is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
+DEMOTION_SECONDS: Final = 2.0
+RESTART_SECONDS: Final = (2.0, 6.0)
+"""The lengths of the restarts of one trial. A client's own retries may hide the first one from the worker."""
+MIN_BACKLOG: Final = 4
+MAX_BACKLOG: Final = 400
+"""It exceeds the usual prefetch counts, and a producer enqueues it within about a second."""
+
+_BACKLOG_SECONDS: Final = 1.5
+_BACKLOG_LATENCIES: Final = 3
+"""A backlog lasts this many times as long as a single job, so that jobs wait even if the worker runs many at once."""
+_MID_JOB_SHARES: Final = (0.1, 0.6)
+"""The part of a job's usual time in which the worker has read the last reply, and is not about to finish."""
+_MAX_LOST_REPLY_CALLS: Final = 10
+"""The number of distinct calls to one dependency that lose a reply. Each takes about five seconds."""
+_LOST_REPLY_ORDER: Final = (
+    CallKind.BLOCKING,
+    CallKind.UNKNOWN,
+    CallKind.COMMIT,
+    CallKind.WRITE,
+    CallKind.READ,
+    CallKind.BEGIN,
+)
+"""The kinds of call that lose a reply, beginning with those that most likely hand over a job."""
+_DELIVERY_CALLS: Final = (AMQP_DELIVER_CALL, "basic.get")
+"""The calls with which an AMQP broker hands over a message, and counts that against the message's delivery limit."""
+
+
+@dataclass(frozen=True)
+class WorkerSpeed:
+    """The speed of a worker without faults."""
+
+    latency_seconds: float
+    """The time from enqueuing a single job until the scan sees that it is done."""
+    batch_size: int
+    batch_seconds: float
+    """The same time for `batch_size` jobs that were enqueued together."""
+
+    @property
+    def jobs_per_second(self) -> float:
+        """The throughput. It is too low unless `is_saturated` holds."""
+        return self.batch_size / self.batch_seconds
+
+    @property
+    def backlog_seconds(self) -> float:
+        """The time for which a backlog should keep the worker busy."""
+        return max(_BACKLOG_SECONDS, _BACKLOG_LATENCIES * self.latency_seconds)
+
+    @property
+    def is_saturated(self) -> bool:
+        """Whether most jobs of the batch had to wait for others, or a larger batch would not change `backlog`."""
+        return self.batch_seconds >= self.backlog_seconds * 2 / 3 or self.batch_size >= MAX_BACKLOG
+
+    @property
+    def backlog(self) -> int:
+        """The number of jobs to enqueue before a fault."""
+        return min(MAX_BACKLOG, max(MIN_BACKLOG, math.ceil(self.jobs_per_second * self.backlog_seconds)))
+
+
+class CallEvent(NamedTuple):
+    """The start or the end of a kind of call."""
+
+    dependency: str
+    name: str
+    committed_statement: str
+    is_end: bool
+
+
+@dataclass(frozen=True)
+class JobPhase:
+    """The gap in a busy worker's cycle of calls in which it runs a job, such as that between a fetch and an ack."""
+
+    begins_with: CallEvent
+    usual_seconds: float
+
+    def includes(self, frozen_at: float, calls: Sequence[Call]) -> bool:
+        """Return whether the calls show that a worker was well within this phase when it was frozen, and still is."""
+        if not calls or any(call.started_at > frozen_at for call in calls):
+            return False
+        time, event = max(entry for entry in _timeline(calls) if entry[0] <= frozen_at)
+        earliest, latest = (share * self.usual_seconds for share in _MID_JOB_SHARES)
+        return event == self.begins_with and earliest <= frozen_at - time <= latest
+
+
+def find_job_phase(calls: Sequence[Call], *, is_throttled: bool) -> JobPhase | None:
+    """Return the recurring gap in which a worker with a backlog spends the most time, or None if none recurs.
+
+    Args:
+        is_throttled: Whether the scan has delayed the replies, so that waiting for one is no sign of a job.
+    """
+    gaps: defaultdict[CallEvent, list[float]] = defaultdict(list)
+    for (time, event), (next_time, _) in itertools.pairwise(_timeline(calls)):
+        if event.is_end or not is_throttled:
+            gaps[event].append(next_time - time)
+    # The longest gap of each kind is left out, because a busy machine can stall the worker anywhere.
+    recurring = {event: sorted(seconds)[:-1] for event, seconds in gaps.items() if len(seconds) > 1}
+    if not recurring:
+        return None
+    event = max(recurring, key=lambda event: sum(recurring[event]))
+    return JobPhase(event, _time_weighted_median(recurring[event]))
+
+
+def _time_weighted_median(sorted_seconds: Sequence[float]) -> float:
+    totals = list(itertools.accumulate(sorted_seconds))
+    return sorted_seconds[bisect.bisect_left(totals, totals[-1] / 2)]
+
+
+def _timeline(calls: Iterable[Call]) -> list[tuple[float, CallEvent]]:
+    return sorted(
+        (time, CallEvent(call.proxy, call.name, _committed_statement(call), is_end))
+        for call in calls
+        for time, is_end in ((call.started_at, False), (call.ended_at, True))
+        if time is not None
+    )
+
+
+class WorkerSchedule(NamedTuple):
+    """The trials to run, in order, and those that cannot be run."""
+
+    trials: tuple[WorkerTrial, ...]
+    impossible: Mapping[Site, Gap]
+    unselected: tuple[WorkerTrial, ...]
+    """The trials that apply to the worker, but that the settings leave out."""
+
+
+def plan_trials(dependencies: Sequence[Dependency], calls: Sequence[Call], settings: WorkerSettings) -> WorkerSchedule:
+    """Return the trials that the settings select.
+
+    Args:
+        calls: The calls that the worker made while it did jobs without faults.
+    """
+    trials: list[WorkerTrial] = []
+    impossible: dict[Site, Gap] = {}
+    left_out: list[WorkerTrial] = []
+    for dependency in dependencies:
+        name = dependency.name
+        own_calls = [call for call in calls if call.proxy == name]
+        if not own_calls:
+            impossible[Site(dependency=name)] = Gap.UNUSED_BY_JOBS
+            continue
+        lost_replies = _lost_reply_trials(name, own_calls)
+        trials += _trials_at(dependency, lost_replies)
+        left_out += list(filter(settings.selects, lost_replies))[_MAX_LOST_REPLY_CALLS:]
+        demotion = WorkerTrial(WorkerFault.DEMOTION, name)
+        traits = traits_of(dependency.protocol)
+        if settings.selects(demotion) and traits.unreadable is not None and not traits.is_http:
+            impossible[demotion.site] = traits.unreadable
+    trials.append(WorkerTrial(WorkerFault.KILL))
+    trials.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
+    return WorkerSchedule(
+        trials=tuple(trial for trial in trials if settings.selects(trial) and trial not in left_out),
+        impossible={trial.site: Gap.TOO_MANY_CALLS for trial in left_out} | impossible,
+        unselected=tuple(trial for trial in trials if not settings.selects(trial)),
+    )
+
+
+def _trials_at(dependency: Dependency, lost_replies: Sequence[WorkerTrial]) -> list[WorkerTrial]:
+    name = dependency.name
+    delivery_call = next((trial.call for trial in lost_replies if trial.call in _DELIVERY_CALLS), "")
+    trials = [
+        WorkerTrial(WorkerFault.RESTART, name),
+        WorkerTrial(WorkerFault.PAUSE, name),
+        # A busy worker may send no fetch during the pause, whereas an idle one always has one under way.
+        WorkerTrial(WorkerFault.PAUSE, name, is_idle=True),
+        *lost_replies,
+        WorkerTrial(WorkerFault.HALF_OPEN, name),
+        WorkerTrial(WorkerFault.RESETS, name, delivery_call),
+    ]
+    if traits_of(dependency.protocol).demotion is not None:
+        trials.append(WorkerTrial(WorkerFault.DEMOTION, name))
+    if dependency.protocol == CallProtocol.REDIS:
+        # Redis ends a blocking command that is already waiting with another error than it gives to a new one.
+        trials.append(WorkerTrial(WorkerFault.DEMOTION, name, is_idle=True))
+    return trials
+
+
+def _lost_reply_trials(dependency: str, calls: Iterable[Call]) -> list[WorkerTrial]:
+    """Return a trial for each kind of call that should lose a reply, the most important first."""
+    counts = Counter(
+        (_LOST_REPLY_ORDER.index(call.kind), call.name, _committed_statement(call))
+        for call in calls
+        if call.kind in _LOST_REPLY_ORDER and _has_result(call)
+    )
+    ranked = sorted(counts, key=lambda key: (key[0], -counts[key], key))
+    trials = (WorkerTrial(WorkerFault.LOST_REPLY, dependency, name, after=after) for _, name, after in ranked)
+    return list(dict.fromkeys(trials))
+
+
+def _committed_statement(call: Call) -> str:
+    """Return the statement before an SQL commit, which tells the commit of a fetch from that of an acknowledgment."""
+    return call.previous_name if call.kind is CallKind.COMMIT and traits_of(call.protocol).is_sql else ""
+
+
+def _has_result(call: Call) -> bool:
+    """Return False for the commands of a Redis transaction, whose results all come in the reply to EXEC."""
+    if call.protocol is not CallProtocol.REDIS or call.kind is CallKind.COMMIT:
+        return True
+    return not call.in_transaction and call.kind is not CallKind.BEGIN
+
+
+def _fault(dependency: str, fault_type: str, **parameters: Any) -> TrialFault:
+    return TrialFault(fault_type, dependency, fault_type, parameters)
+
+
+def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
+    """Return the proxy faults of a trial. `protocol` is that of its dependency."""
+    name = trial.dependency
+    match trial.fault:
+        case WorkerFault.RESTART:
+            return (_fault(name, "connection_refused"),)
+        case WorkerFault.PAUSE:
+            return (_fault(name, "blackhole", direction="both"),)
+        case WorkerFault.LOST_REPLY:
+            return (lost_reply(trial, 1),)
+        case WorkerFault.HALF_OPEN:
+            return (_fault(name, "half_open"),)
+        case WorkerFault.DEMOTION:
+            demotion = traits_of(protocol).demotion
+            assert demotion is not None, "the trial is planned only for a protocol that has replicas"
+            return (_fault(name, demotion.type, **demotion.parameters),)
+        case WorkerFault.RESETS if trial.call:
+            return (_fault(name, "lose_reply", call={"name": trial.call}),)
+        case WorkerFault.RESETS:
+            return (_fault(name, "reset_peer"),)
+        case WorkerFault.KILL:
+            return ()
+
+
+def lost_reply(trial: WorkerTrial, number: int) -> TrialFault:
+    """Return the fault that loses the reply to one of a trial's calls. The next such call has the number 1."""
+    return _fault(trial.dependency, "lose_reply", call={**_call_selection(trial), "number": number, "count": 1})
+
+
+def withheld_replies(trial: WorkerTrial) -> TrialFault:
+    """Return the fault that loses the replies to all of a trial's calls. The worker sees no error until the revert."""
+    return _fault(trial.dependency, "lose_reply", call=_call_selection(trial), ending="silent")
+
+
+def _call_selection(trial: WorkerTrial) -> dict[str, str]:
+    return {"name": trial.call, "after": trial.after} if trial.after else {"name": trial.call}
+
+
+def shutdown(dependency: str) -> TrialFault:
+    """Return the fault of a server that shuts down: it reads no more calls, and closes when the fault is reverted."""
+    return _fault(dependency, "blackhole", direction="upstream", afterwards="close")
+
+
+def throttle(dependency: str, delay_seconds: float) -> TrialFault:
+    """Return the fault that slows down a worker which would otherwise keep up with the producer."""
+    return _fault(dependency, "latency", latencyMs=round(delay_seconds * 1000))

@@ -1,0 +1,389 @@
+"""Carries out one trial of a worker: build a backlog, inject the fault, and wait for the jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from raftchaos.model.calls import CallKind
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.model.state.probe_failures import ResponseTimeout
+from raftchaos.scan import tracer as tracing
+from raftchaos.scan.history.jobs import (
+    MIN_BUSY_BACKLOG,
+    RESET_COUNT,
+    WorkerFault,
+    WorkerState,
+    WorkerTrial,
+    WorkerTrialResult,
+)
+from raftchaos.scan.planning import worker_trials
+from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESTART_SECONDS, JobPhase, WorkerSpeed
+from raftchaos.scan.procedures.worker import Worker, now
+from raftchaos.scan.tracer import Tracer
+
+_BACKLOG_ATTEMPTS: Final = 4
+_WARM_UP_SHARE: Final = 1 / 8
+"""The share of a backlog that is done before the fault. By then, the worker has fetched as many jobs as it will."""
+_THROTTLE_SECONDS: Final = 0.025
+"""The first delay of the calls of a worker that keeps up with the producer. It doubles while that is not enough."""
+_MAX_THROTTLE_SECONDS: Final = 0.2
+_SHUTDOWN_SECONDS: Final = 0.1
+"""The time in which a server that shuts down delivers its last replies. Losing one is the subject of other trials."""
+_JOB_INTERVAL_SECONDS: Final = 0.25
+"""The time between the single jobs that arrive during a fault."""
+_MAX_JOBS_DURING_FAULT: Final = 6
+_MAX_LOST_REPLIES: Final = 3
+"""One name may stand for several calls, such as a script that fetches and one that acknowledges."""
+_LOST_REPLY_SECONDS: Final = 4.0
+"""The time after which a trial loses no further reply."""
+_MAX_RESETS_SECONDS: Final = 80.0
+"""It suffices for a worker that reconnects after 3 s."""
+_TEST_JOBS: Final = 3
+"""The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
+_MAX_RESTARTS: Final = 3
+_KILL_COUNT: Final = 2
+_MAX_FREEZES: Final = 100
+"""How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
+
+
+class Recovery(NamedTuple):
+    """How a wait for the worker and its jobs has ended."""
+
+    state: WorkerState
+    exit_code: int | None
+    waited_seconds: float
+
+
+class WorkerTrialRunner:
+    """Runs trials, one at a time. `protocols` has the protocol of each dependency by its name."""
+
+    def __init__(
+        self, worker: Worker, tracer: Tracer, speed: WorkerSpeed, protocols: Mapping[str, str], recovery_seconds: float
+    ) -> None:
+        self._worker = worker
+        self._tracer = tracer
+        self._speed = speed
+        self._protocols = protocols
+        self._recovery_seconds = recovery_seconds
+        self._throttle_seconds = 0.0
+        self._throttles: list[TrialFault] = []
+        self._first_number = 1  # That of the current trial's first job.
+        self._may_have_missed_jobs = False
+
+    async def prepare(self, trial: WorkerTrial) -> bool:
+        """Make the worker busy or idle, as the trial demands. Return False if it turns out to do no jobs."""
+        worker = self._worker
+        self._first_number = worker.next_number
+        self._tracer.forget()
+        if not trial.needs_backlog:
+            await worker.enqueue(1)
+            is_working = await worker.wait_until(lambda: not worker.open_count(self._first_number))
+            await self._tracer.watch(_JOB_INTERVAL_SECONDS)  # The job is acknowledged after it is done.
+            return is_working
+        size = self._speed.backlog
+        for _ in range(_BACKLOG_ATTEMPTS):
+            if not await self._enqueue_backlog(size):
+                return False
+            if worker.open_count(self._first_number) >= max(MIN_BUSY_BACKLOG, self._speed.backlog * _WARM_UP_SHARE):
+                break
+            size = min(2 * size, MAX_BACKLOG)
+            self._throttle_seconds = min(2 * self._throttle_seconds or _THROTTLE_SECONDS, _MAX_THROTTLE_SECONDS)
+        return True
+
+    async def _enqueue_backlog(self, size: int) -> bool:
+        worker = self._worker
+        await self._tracer.revert(self._throttles)
+        if self._throttle_seconds:
+            throttles = (worker_trials.throttle(name, self._throttle_seconds) for name in self._protocols)
+            self._throttles = await self._tracer.inject(throttles)
+        first_number = worker.next_number
+        await worker.enqueue(size)
+        await worker.jobs.refresh()
+        return await worker.wait_until(lambda: worker.done_count(first_number) >= math.ceil(size * _WARM_UP_SHARE))
+
+    async def run(self, trial: WorkerTrial) -> WorkerTrialResult:
+        """Run a trial that has been prepared. The result's counts are those at its end.
+
+        Raises:
+            UsageError, FaultRefused: The peer cannot inject the fault.
+        """
+        backlog = self._worker.open_count(self._first_number)
+        self._may_have_missed_jobs = trial.fault in (WorkerFault.KILL, WorkerFault.LOST_REPLY)
+        faults = worker_trials.trial_faults(trial, self._protocols.get(trial.dependency, ""))
+        if trial.fault is WorkerFault.HALF_OPEN:
+            # Reverting the fault resets the connections, which would free a worker that waits forever.
+            injected = await self._inject(faults)
+            recovery = await self.wait_for_recovery(self._first_number)
+            await self._tracer.revert_all()
+            injections = self._count_effects(injected)
+        else:
+            injections = await self._disturb(trial, faults)
+            await self._tracer.revert_all()
+            recovery = await self.wait_for_recovery(self._first_number)
+        summary = self._worker.ledger.summarize(now(), self._worker.numbers_from(self._first_number))
+        return WorkerTrialResult(
+            trial=trial,
+            injections=injections,
+            may_have_missed_jobs=self._may_have_missed_jobs,
+            backlog=backlog,
+            enqueued=summary.accepted,
+            not_done=summary.not_done.count,
+            not_done_examples=summary.not_done.examples,
+            waited_seconds=recovery.waited_seconds,
+            worker=recovery.state,
+            exit_code=recovery.exit_code,
+        )
+
+    # ---- The faults
+
+    async def _disturb(self, trial: WorkerTrial, faults: Sequence[TrialFault]) -> int:
+        """Carry out a fault that ends by itself, and return how often it took effect."""
+        match trial.fault:
+            case WorkerFault.KILL:
+                kill = partial(self._kill_during_job, await self._observe_job_phase())
+                return await self._interrupt_while_working([kill] * _KILL_COUNT)
+            case WorkerFault.LOST_REPLY:
+                return await self._interrupt_while_working(
+                    [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
+                )
+            case WorkerFault.RESETS if trial.call:
+                return await self._reset_at_deliveries(faults)
+            case WorkerFault.RESETS:
+                return await self._reset_after_jobs(trial.dependency, faults)
+            case WorkerFault.RESTART:
+                restart = partial(self._restart_server, trial.dependency, faults)
+                return await self._interrupt_while_working([partial(restart, seconds) for seconds in RESTART_SECONDS])
+            case _:
+                injected = await self._inject(faults)
+                is_pause = trial.fault is WorkerFault.PAUSE
+                await self._hold_faults(worker_trials.PAUSE_SECONDS if is_pause else worker_trials.DEMOTION_SECONDS)
+                return self._count_effects(injected)
+
+    async def _inject(self, faults: Sequence[TrialFault]) -> list[TrialFault]:
+        """Inject faults, and only then let the worker run at its full speed."""
+        injected = await self._tracer.inject(faults)
+        await self._tracer.revert(self._throttles)
+        return injected
+
+    def _count_effects(self, faults: Sequence[TrialFault]) -> int:
+        return int(any(map(self._tracer.has_had_effect, faults)))
+
+    async def _hold_faults(self, seconds: float) -> None:
+        """Keep the faults active for some time while a few jobs arrive, and then revert them."""
+        end = now() + seconds
+        for _ in range(min(_MAX_JOBS_DURING_FAULT, self._speed.backlog // 2)):
+            await self._tracer.watch(min(_JOB_INTERVAL_SECONDS, end - now()))
+            await self._offer_job()
+        await self._tracer.watch(end - now())
+        await self._tracer.revert_all()
+
+    async def _offer_job(self) -> None:
+        """Submit a job without insisting: the fault may be in the producer's way, and must still end on time."""
+        await self._worker.jobs.submit(_JOB_INTERVAL_SECONDS)
+
+    async def _interrupt_while_working(self, interruptions: Sequence[Callable[[], Awaitable[int]]]) -> int:
+        """Carry out the interruptions, and make the worker busy between them. Return how many took effect."""
+        effect_count = await interruptions[0]()
+        for interrupt in interruptions[1:]:
+            if not await self._enqueue_backlog(self._speed.backlog):
+                break
+            effect_count += await interrupt()
+        return effect_count
+
+    async def _restart_server(self, dependency: str, faults: Sequence[TrialFault], seconds: float) -> int:
+        shutdown = await self._inject([worker_trials.shutdown(dependency)])
+        await self._tracer.watch(_SHUTDOWN_SECONDS)
+        refusal = await self._inject(faults)
+        await self._tracer.revert(shutdown)
+        await self._hold_faults(seconds)
+        return self._count_effects([*shutdown, *refusal])
+
+    async def _observe_job_phase(self) -> JobPhase | None:
+        """Watch the calls of the worker while it does one backlog, and has further jobs waiting."""
+        worker = self._worker
+        waiting_count = worker.open_count(self._first_number)
+        await worker.enqueue(self._speed.backlog)
+        started_at = tracing.now()
+        await worker.wait_until(lambda: worker.open_count(self._first_number) <= waiting_count)
+        calls = self._tracer.calls_since(started_at)
+        return worker_trials.find_job_phase(calls, is_throttled=self._throttle_seconds > 0)
+
+    async def _kill_during_job(self, phase: JobPhase | None) -> int:
+        """Kill the worker, and start it again. Even a kill that may have missed the jobs can reveal a weakness."""
+        if phase is not None and await self._kill_in_phase(phase):
+            self._may_have_missed_jobs = False
+        else:
+            await self._worker.command.kill()
+        await self._worker.start_again()
+        return 1
+
+    async def _kill_in_phase(self, phase: JobPhase) -> bool:
+        """Freeze the worker at random moments, and kill it once it is in a phase. Return whether it died there."""
+        worker = self._worker
+        first_number = worker.next_number
+        for _ in range(_MAX_FREEZES):
+            await worker.jobs.refresh()
+            # Only new jobs are sure to keep the worker busy, since an earlier kill may have stranded the others.
+            await worker.enqueue(self._speed.backlog - worker.open_count(first_number))
+            await asyncio.sleep(random.uniform(0, 1 / self._speed.jobs_per_second))
+            with worker.command.frozen():
+                frozen_at = tracing.now()
+                await self._tracer.refresh()
+                if phase.includes(frozen_at, self._tracer.calls_since(0.0)):
+                    await worker.command.kill()
+                    await self._tracer.refresh()  # A call may have been on its way to the proxy.
+                    return phase.includes(frozen_at, self._tracer.calls_since(0.0))
+        return False
+
+    async def _lose_first_replies(self, trial: WorkerTrial) -> int:
+        """Lose all replies from the moment at which jobs wait for the idle worker, and return how many those were.
+
+        The worker has nothing to acknowledge, and no error makes it back off. So if a call of this name fetches jobs,
+        that call is among those that lose their reply, whatever else has the same name.
+        """
+        worker = self._worker
+        timeout = self._speed.backlog_seconds
+        with worker.command.frozen():
+            for _ in range(MIN_BACKLOG):
+                if await worker.jobs.submit(timeout) is not None:
+                    return 0  # The producer may depend on the worker's process.
+            (fault,) = await self._inject([worker_trials.withheld_replies(trial)])
+
+        def are_jobs_done() -> bool:
+            return not worker.open_count(self._first_number)
+
+        if await worker.wait_until(lambda: are_jobs_done() or self._tracer.has_affected_traffic(fault)):
+            self._may_have_missed_jobs = False
+            await worker.wait_until(are_jobs_done, timeout)  # The first call may have polled another queue.
+        await self._tracer.revert([fault])
+        return len(self._tracer.calls_affected_by(fault))
+
+    async def _lose_replies(self, trial: WorkerTrial) -> int:
+        """Lose single replies, and let the worker finish a job between two of them.
+
+        The first call after a job is the same one each time, so each round lets one more call pass.
+        """
+        worker = self._worker
+        end = now() + _LOST_REPLY_SECONDS
+        lost_count = 0
+        while lost_count < _MAX_LOST_REPLIES:
+            (fault,) = await self._inject([worker_trials.lost_reply(trial, lost_count + 1)])
+            await self._wait_for_call(fault)
+            await self._tracer.revert([fault])
+            if not self._tracer.has_affected_traffic(fault):
+                break
+            lost_count += 1
+            await worker.jobs.refresh()
+            open_count = worker.open_count(self._first_number)
+            while now() < end and 0 < worker.open_count(self._first_number) == open_count:
+                await worker.poll()
+            if now() >= end or not worker.open_count(self._first_number):
+                break
+        return lost_count
+
+    async def _wait_for_call(self, fault: TrialFault) -> None:
+        """Wait until a fault has met its call. Single jobs follow the backlog, since only an idle worker makes some."""
+        end = now() + 3 * self._speed.backlog_seconds
+        next_job_at = now()
+        while now() < end and not self._tracer.has_affected_traffic(fault) and self._is_running():
+            if now() >= next_job_at and not self._worker.open_count(self._first_number):
+                next_job_at = now() + _JOB_INTERVAL_SECONDS
+                await self._offer_job()
+            await self._worker.poll()
+
+    async def _reset_at_deliveries(self, faults: Sequence[TrialFault]) -> int:
+        """Reset each connection at its first delivery, so that the worker can acknowledge none."""
+        (fault,) = await self._inject(faults)
+        end = now() + _MAX_RESETS_SECONDS
+        reset_count = 0
+        give_up_at = now() + self._recovery_seconds
+        next_job_at = now()
+        while reset_count < RESET_COUNT and now() < min(end, give_up_at) and self._is_running():
+            if now() >= next_job_at:  # The worker may have fetched the whole backlog, or the broker has deleted it.
+                next_job_at = now() + self._speed.backlog_seconds
+                await self._offer_job()
+            await self._worker.poll()
+            connections = {call.connection for call in self._tracer.calls_affected_by(fault)}
+            if len(connections) > reset_count:
+                reset_count = len(connections)
+                give_up_at = now() + self._recovery_seconds
+                next_job_at = now() + self._speed.backlog_seconds
+        return reset_count
+
+    async def _reset_after_jobs(self, dependency: str, faults: Sequence[TrialFault]) -> int:
+        """Reset all connections whenever the worker has reconnected and finished a job."""
+        end = now() + _MAX_RESETS_SECONDS
+        reset_count = 0
+        while now() < end:
+            injected = await self._inject(faults)
+            reset_at = tracing.now()
+            await self._tracer.revert(injected)
+            reset_count += self._count_effects(injected)
+            if reset_count >= RESET_COUNT or not await self._wait_until_working(dependency, reset_at):
+                break
+        return reset_count
+
+    async def _wait_until_working(self, dependency: str, reset_at: float) -> bool:
+        worker = self._worker
+
+        def has_called() -> bool:
+            calls = self._tracer.calls_since(reset_at)
+            return any(call.proxy == dependency and call.kind is not CallKind.CONNECT for call in calls)
+
+        # The open jobs may all be stranded, so each round has a job of its own.
+        own_job = worker.next_number
+        await worker.enqueue(1)
+        if not await worker.wait_until(has_called):
+            return False
+        done_count = worker.done_count(self._first_number)
+        return await worker.wait_until(
+            lambda: worker.done_count(own_job) > 0 or worker.done_count(self._first_number) > done_count
+        )
+
+    def _is_running(self) -> bool:
+        return self._worker.command.exit_code() is None
+
+    # ---- After the fault
+
+    async def wait_for_recovery(self, first_number: int) -> Recovery:
+        """Wait until the worker has done a new job and all jobs from a number on, or has been idle for too long.
+
+        A worker that exits is started again, as a supervisor would do.
+        """
+        worker = self._worker
+        started_at = now()
+        first_test_job = worker.next_number
+        exit_code = None
+        for restart_count in range(_MAX_RESTARTS + 1):
+            if await self._wait_for_new_job():
+                await worker.wait_until(lambda: not worker.open_count(first_number))
+            if self._is_running():
+                break
+            exit_code = worker.command.exit_code() if exit_code is None else exit_code
+            await self._tracer.revert_all()
+            if restart_count < _MAX_RESTARTS:
+                await worker.start_again()
+        state = WorkerState.WORKING if worker.done_count(first_test_job) else WorkerState.STALLED
+        return Recovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
+
+    async def _wait_for_new_job(self) -> bool:
+        """Enqueue test jobs until one is done. The last one still has half of the recovery time."""
+        worker = self._worker
+        first_number = worker.next_number
+        short_wait = self._recovery_seconds / 2 / (_TEST_JOBS - 1)
+        for max_idle_seconds in (*[short_wait] * (_TEST_JOBS - 1), self._recovery_seconds / 2):
+            refusal = await worker.jobs.submit(self._recovery_seconds)
+            if isinstance(refusal, ResponseTimeout):
+                await self._tracer.revert_all()  # The producer waits on a half-open connection.
+            if refusal is not None:
+                await worker.enqueue(1)
+            if await worker.wait_until(lambda: worker.done_count(first_number) > 0, max_idle_seconds):
+                return True
+            if not self._is_running():
+                break
+        return False

@@ -1,0 +1,198 @@
+"""Waiting for a service to recover, so that the damage of one trial is not blamed on the next."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from raftchaos.model.calls import CallOutcome
+from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import Recovery
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.progress import ScanEvent, ServiceRestarting
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.tracer import Tracer, now
+from raftchaos.system.clock import Backoff
+
+_MAX_RESTARTS: Final = 100
+"""A service that one fault ends needs a restart for each trial that reaches the same code."""
+_FIRST_PAUSE_SECONDS: Final = 0.05
+_MAX_PAUSE_SECONDS: Final = 0.25
+"""The pauses after failed requests. They are short enough to use up a pool of 40 broken connections in 10 s."""
+_GOOD_RESPONSES_AFTER_FAILURE: Final = 3
+"""One good response proves little if the service has several workers, of which only some have recovered."""
+_GOOD_RESPONSES_AFTER_FAULT: Final = 2
+_CIRCUIT_BREAKER_FACTOR: Final = 6.5
+"""How much longer recovery may take after many failures, which can open a circuit breaker for as long as 60 s."""
+_KNOWN_DAMAGE_FACTOR: Final = 0.1
+"""The share of the usual time that is spent on a dependency from whose faults the service is known not to recover."""
+_FAILURES_BEFORE_LOGIN: Final = frozenset({4, 16, 64})
+"""The numbers of failures after which a request is prepared again, in case the fault has ended its session."""
+
+
+class Health:
+    """Knows which requests have succeeded since the last fault, and restarts a service that stays broken."""
+
+    def __init__(
+        self,
+        requests: Mapping[str, ScanRequest],
+        service: Target | None,
+        tracer: Tracer,
+        knowledge: Knowledge,
+        on_event: Callable[[ScanEvent], None],
+    ) -> None:
+        self._requests = requests
+        self._service = service
+        self._tracer = tracer
+        self._knowledge = knowledge
+        self._on_event = on_event
+        self._disturbances: dict[str, set[str]] = {}
+        """For each request that has not succeeded since the last fault, the dependencies that have had faults."""
+        self._bypassed: set[tuple[str, str]] = set()
+        """The requests that have stopped calling a dependency without failing, each with that dependency."""
+        self._may_have_opened_breaker = False
+        self._is_broken = False
+        self._restarts = 0
+        self.fatal_dependencies: set[str] = set()
+        """The dependencies from whose faults the service is known not to recover."""
+
+    def note_faults(self, trial: Trial) -> None:
+        """Record that the faults of a trial are about to be injected."""
+        self._may_have_opened_breaker |= trial.stage is not Stage.SINGLE_FAILURE
+        for profile in self._knowledge.working_profiles:
+            self._disturbances.setdefault(profile.name, set()).update(trial.dependencies)
+
+    def note_success(self, name: str) -> None:
+        """Record that a request needs no proof of its recovery."""
+        self._disturbances.pop(name, None)
+
+    def exit_code(self) -> int | None:
+        return None if self._service is None else self._service.exit_code()
+
+    async def recover(self, name: str) -> Recovery:
+        """Send a request, right after the faults of its trial, until it works as it did before or the time is up."""
+        return await self._probe(name, self._recovery_seconds(name), _GOOD_RESPONSES_AFTER_FAULT)
+
+    async def find_damage(self, names: Iterable[str]) -> tuple[str, Recovery] | None:
+        """Return the first of these requests that the faults of other requests have left broken, if any."""
+        for name in names:
+            if not self._is_broken and (name in self._disturbances or self.exit_code() is not None):
+                recovery = await self._probe(name, self._recovery_seconds(name), 1)
+                if not recovery.is_complete:
+                    return name, recovery
+        return None
+
+    async def ensure(self, names: Iterable[str]) -> None:
+        """Make sure that these requests work, by a restart if necessary. Raise `ScanStopped` if that fails."""
+        names = list(names)
+        await self.find_damage(names)
+        if not self._is_broken:
+            return
+        if self._service is None or self._restarts >= _MAX_RESTARTS:
+            raise ScanStopped(Gap.SERVICE_DOWN)
+        self._restarts += 1
+        self._on_event(ServiceRestarting())
+        await self.restart()
+        await self.wait_for_start(names)
+
+    @property
+    def can_restart(self) -> bool:
+        """Whether the scan has started the service itself."""
+        return self._service is not None
+
+    async def restart(self) -> None:
+        """Restart the service, and send it no request."""
+        assert self._service is not None, "the scan has started the service"
+        await self._service.restart()
+        self._is_broken = False
+        self._may_have_opened_breaker = False
+        self._bypassed.clear()
+        self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
+
+    async def wait_for_start(self, names: Iterable[str]) -> None:
+        """Wait until these requests work after a restart, or raise `ScanStopped`."""
+        for name in names:
+            await self._requests[name].prepare()
+            if not (await self._probe(name, self._knowledge.settings.startup_seconds, 1)).is_complete:
+                raise ScanStopped(Gap.SERVICE_DOWN)
+
+    def _recovery_seconds(self, name: str) -> float:
+        seconds = self._knowledge.settings.recovery_seconds
+        if self._service is not None and self.fatal_dependencies & self._disturbances.get(name, set()):
+            return _KNOWN_DAMAGE_FACTOR * seconds
+        has_breaker = self._may_have_opened_breaker and self._knowledge.profiles[name].is_concurrent
+        return _CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
+
+    async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
+        """Send a request until it succeeds several times in a row, and calls the disturbed dependencies again."""
+        profile = self._knowledge.profiles[name]
+        disturbed = self._disturbances.get(name, set()).intersection(profile.dependencies)
+        unused = {dependency for dependency in disturbed if (name, dependency) not in self._bypassed}
+        pauses = Backoff(_FIRST_PAUSE_SECONDS, _MAX_PAUSE_SECONDS)
+        started_at = now()
+        failures = 0
+        last_failure: Outcome | None = None
+        streak = 0
+        while (exit_code := self.exit_code()) is None:
+            outcome = await self._send(profile, max(started_at + limit - now(), profile.patience_seconds))
+            if outcome.is_good:
+                streak += 1
+                unused = await self._still_unused(profile, unused, started_at)
+            else:
+                streak = 0
+                failures += 1
+                last_failure = outcome
+                good_responses = _GOOD_RESPONSES_AFTER_FAILURE
+            has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not unused
+            # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
+            is_damaged = not streak or self._is_disconnected(profile, unused, started_at)
+            wait = limit if is_damaged else min(limit, self._knowledge.settings.recovery_seconds)
+            if has_recovered or (now() - started_at >= wait and (unused or not streak)):
+                break
+            if not streak and failures in _FAILURES_BEFORE_LOGIN:
+                await self._requests[name].prepare()
+            if unused or not streak:
+                await asyncio.sleep(pauses.next())
+
+        is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at)
+        recovery = Recovery(now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code)
+        self._bypassed.update((name, dependency) for dependency in unused)
+        # Without a restart, a service that merely does without an optional dependency can still be scanned.
+        self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)
+        if not self._is_broken:
+            self.note_success(name)
+        return recovery
+
+    async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
+        async with Sends(self._tracer) as sends:
+            send = sends.start(self._requests[profile.name], timeout)
+            await sends.wait([send], math.inf)
+        return send.response().outcome
+
+    async def _still_unused(self, profile: RequestProfile, dependencies: set[str], since: float) -> set[str]:
+        """Return those of the dependencies that have not replied to any of the request's calls."""
+
+        def unused() -> set[str]:
+            return dependencies - {
+                call.proxy
+                for call in self._tracer.calls_since(since)
+                if call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR) and profile.distinct_call(call)
+            }
+
+        if dependencies:
+            await self._tracer.refresh()
+            await self._tracer.wait_until(lambda: not unused(), profile.linger_seconds)
+        return unused()
+
+    def _is_disconnected(self, profile: RequestProfile, dependencies: set[str], since: float) -> bool:
+        """Return whether one of the dependencies has had no traffic at all. For HTTP, that is normal."""
+        http_dependencies = {call.dependency for call in profile.calls if traits_of(call.protocol).is_http}
+        return bool(dependencies - http_dependencies - {call.proxy for call in self._tracer.calls_since(since)})

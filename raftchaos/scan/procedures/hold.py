@@ -1,0 +1,173 @@
+"""Trials whose calls are held, run at the same time so that all of them together take a single timeout.
+
+The trials are *launched* one after the other: a fault is injected, the request is sent, and the next launch waits until
+the fault has caught its call. Each trial whose request is then waiting is launched a second time, as its reproduction.
+
+Held calls can block other requests, for example in a single-threaded server, in a small pool or on a shared connection.
+That has two consequences:
+
+- A request may not reach its call. Its trial gets no history, and runs in a later round.
+- A request may be waiting at the end for the held call of another trial. The dependencies are therefore released one at
+  a time. A request counts as waiting for its own dependency only if the release of that dependency ends its wait.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer
+
+_REACTION_SECONDS: Final = 0.2
+_REACTION_FACTOR: Final = 3.0
+"""A request counts as blocked if it does not move within this time plus this multiple of its normal time."""
+_LATE_CALL_SECONDS: Final = 0.1
+"""How long a call that has not come by the time of the response is still awaited."""
+_SEND_TIMEOUT_FACTOR: Final = 10.0
+"""The multiple of the scan's timeout after which a send would give up by itself. The round ends long before that."""
+
+
+@dataclass(eq=False)
+class _Launch:
+    trial: Trial
+    faults: list[TrialFault]
+    send: Send
+    repetition: _Launch | None = None
+
+
+class HeldCalls:
+    """A round of overlapping trials."""
+
+    def __init__(self, requests: Mapping[str, ScanRequest], tracer: Tracer, sends: Sends, knowledge: Knowledge) -> None:
+        self._requests = requests
+        self._tracer = tracer
+        self._sends = sends
+        self._knowledge = knowledge
+        self._launches: list[_Launch] = []
+        """The first launch of each trial whose call was caught."""
+        self.histories: dict[bytes, History] = {}
+        """The histories by the keys of their trials, without the recovery."""
+        self.disturbed: list[Trial] = []
+        """The trials whose results may be due to other trials."""
+
+    async def run(self, trials: Sequence[Trial]) -> None:
+        await self._launch_all(trials)
+        await self._launch_repetitions()
+        profiles = [self._knowledge.profiles[trial.request] for trial in trials]
+        longest_wait = self._knowledge.settings.timeout_seconds + max(profile.seconds for profile in profiles)
+        await self._sends.wait([launch.send for launch in self._launches], longest_wait)
+        await self._tracer.refresh()
+        for launch in self._launches:
+            self.histories[launch.trial.key] = self._observe(launch)
+        await self._release_in_stages()
+        await self._sends.wait(self._sends.started, max(profile.patience_seconds for profile in profiles))
+
+    async def _launch_all(self, trials: Sequence[Trial]) -> None:
+        blocked_dependencies: set[str] = set()
+        for trial in trials:
+            if trial.dependency in blocked_dependencies:
+                continue
+            profile = self._knowledge.profiles[trial.request]
+            # Nothing can block the first launch, so it gets as much time as a request may take.
+            full_wait = self._knowledge.settings.timeout_seconds + 2 * profile.seconds
+            launch = await self._launch(trial, self._reaction_seconds(trial) if self._launches else full_wait)
+            if self._held_call(launch) is not None:
+                self._launches.append(launch)
+                continue
+            await self._tracer.revert(launch.faults)
+            # While other calls are held, a request may also end early, for example if a circuit breaker has opened.
+            if self._launches:
+                blocked_dependencies.add(trial.dependency)
+            else:
+                response = launch.send.response()
+                self.histories[trial.key] = History(trial, response.outcome, response.seconds, took_effect=False)
+
+    async def _launch_repetitions(self) -> None:
+        """Launch the waiting trials again. A repetition that is blocked stays, since it waits for the same reason."""
+        is_blocked = False
+        for launch in self._launches:
+            if not launch.send.has_ended and self._knowledge.profiles[launch.trial.request].is_concurrent:
+                wait = 0.0 if is_blocked else self._reaction_seconds(launch.trial)
+                launch.repetition = await self._launch(launch.trial, wait)
+                is_blocked = is_blocked or self._held_call(launch.repetition) is None
+
+    async def _launch(self, trial: Trial, wait: float) -> _Launch:
+        """Inject a trial's fault, send its request, and wait up to `wait` seconds for the fault to catch a call."""
+        profile = self._knowledge.profiles[trial.request]
+        timeout = _SEND_TIMEOUT_FACTOR * (self._knowledge.settings.timeout_seconds + profile.seconds)
+        faults = await self._tracer.inject(trial.faults)
+        launch = _Launch(trial, faults, self._sends.start(self._requests[trial.request], timeout))
+
+        def is_caught() -> bool:
+            return self._held_call(launch) is not None
+
+        await self._tracer.wait_until(lambda: is_caught() or launch.send.has_ended, wait)
+        if launch.send.has_ended:
+            await self._tracer.wait_until(is_caught, _LATE_CALL_SECONDS + profile.linger_seconds)
+        return launch
+
+    def _held_call(self, launch: _Launch) -> Call | None:
+        """Return the call that the launch's fault has caught, unless it is background traffic."""
+        caught = [call for fault in launch.faults for call in self._tracer.calls_affected_by(fault)]
+        own_calls = self._knowledge.profiles[launch.trial.request].own_calls(caught, self._knowledge.background)
+        return next((call for call in own_calls if call.started_at >= launch.send.sent_at), None)
+
+    def _is_call_pending(self, launch: _Launch) -> bool:
+        call = self._held_call(launch)
+        return call is not None and call.outcome is CallOutcome.PENDING
+
+    def _observe(self, launch: _Launch) -> History:
+        response = launch.send.response()
+        return History(
+            launch.trial,
+            response.outcome,
+            response.seconds,
+            took_effect=True,
+            has_pending_call=self._is_call_pending(launch),
+            was_repeated=launch.repetition is not None and not launch.repetition.send.has_ended,
+        )
+
+    async def _release_in_stages(self) -> None:
+        """Revert the faults, and withdraw the histories of requests that were waiting for other trials."""
+        waiting = [launch for launch in self._launches if not launch.send.has_ended]
+        holding = [launch for launch in self._launches if self._is_call_pending(launch)]
+        if any(launch in holding for launch in waiting):
+            # The client has given up on the own call of these requests, so they are queued behind another one.
+            self._withdraw([launch for launch in waiting if launch not in holding])
+            waiting = [launch for launch in waiting if launch in holding]
+        # The dependencies for which no request is waiting come first.
+        launches = sorted({*holding, *waiting}, key=lambda launch: (launch in waiting, self._launches.index(launch)))
+        awaited = {launch.trial.dependency for launch in waiting}
+        dependencies = sorted(dict.fromkeys(launch.trial.dependency for launch in launches), key=awaited.__contains__)
+        for dependency in dependencies[:-1]:
+            if not waiting:
+                break
+            await self._tracer.revert(self._faults_at(dependency))
+            await self._tracer.watch(max(self._reaction_seconds(launch.trial) for launch in waiting))
+            self._withdraw(
+                [launch for launch in waiting if launch.send.has_ended != (launch.trial.dependency == dependency)]
+            )
+            waiting = [
+                launch for launch in waiting if not launch.send.has_ended and launch.trial.dependency != dependency
+            ]
+        await self._tracer.revert_all()
+
+    def _faults_at(self, dependency: str) -> list[TrialFault]:
+        launches = [each for launch in self._launches for each in (launch, launch.repetition) if each is not None]
+        return [fault for launch in launches for fault in launch.faults if fault.proxy == dependency]
+
+    def _withdraw(self, launches: Sequence[_Launch]) -> None:
+        for launch in launches:
+            del self.histories[launch.trial.key]
+            self.disturbed.append(launch.trial)
+
+    def _reaction_seconds(self, trial: Trial) -> float:
+        return _REACTION_SECONDS + _REACTION_FACTOR * self._knowledge.profiles[trial.request].seconds

@@ -1,0 +1,67 @@
+"""Requests in flight, which a procedure waits for while it keeps reading the trace."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Final, Self
+
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import Response
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+_REFRESH_SECONDS: Final = 0.2
+"""The interval at which the trace is read during a wait. This keeps it from overflowing, and notices a halt."""
+
+
+class Send:
+    """A single send of a request, which runs in its own task."""
+
+    def __init__(self, request: ScanRequest, timeout: float) -> None:
+        self._name = request.name
+        self.sent_at = now()
+        self.task = asyncio.create_task(self._send(request, timeout))
+
+    async def _send(self, request: ScanRequest, timeout: float) -> Response:
+        outcome = await request.send(timeout)
+        return Response(self._name, outcome, now() - self.sent_at)
+
+    @property
+    def has_ended(self) -> bool:
+        return self.task.done()
+
+    def response(self) -> Response:
+        """Return the response or, if there is none yet, the time that the request has waited."""
+        if self.has_ended:
+            return self.task.result()
+        return Response(self._name, Outcome(OutcomeKind.NO_RESPONSE), now() - self.sent_at)
+
+
+class Sends:
+    """The sends of one trial. Leaving the context cancels those that have not ended."""
+
+    def __init__(self, tracer: Tracer) -> None:
+        self._tracer = tracer
+        self.started: list[Send] = []
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        unfinished = [send.task for send in self.started if send.task.cancel()]
+        if unfinished:
+            await asyncio.wait(unfinished)
+
+    def start(self, request: ScanRequest, timeout: float) -> Send:
+        self.started.append(Send(request, timeout))
+        return self.started[-1]
+
+    async def wait(self, sends: Iterable[Send], timeout: float) -> None:
+        """Wait until all of these sends have ended, or `timeout` seconds have passed."""
+        deadline = now() + timeout
+        tasks = {send.task for send in sends}
+        while tasks and now() < deadline:
+            _, tasks = await asyncio.wait(tasks, timeout=min(_REFRESH_SECONDS, deadline - now()))
+            if tasks:
+                await self._tracer.refresh()

@@ -1,0 +1,245 @@
+"""Running one trial: inject its faults, send its request, revert the faults, and wait for the recovery."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.calls import CallOutcome
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.procedures.hold import HeldCalls
+from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+_LATE_CALL_SECONDS: Final = 0.1
+"""How long a call that has not come by the time of the response is still awaited."""
+_SEND_PAUSE_SECONDS: Final = 0.1
+"""The pause before a failed request is sent again, which keeps the scan from being a load."""
+_BLOCKED_SECONDS: Final = 2.0
+"""The delay that counts as being blocked. It is far more than a busy machine adds to a request."""
+_NORMAL_TIME_FACTOR: Final = 5.0
+"""The multiple of its normal time that a bystander may take in addition, since bystanders compete for processors."""
+_MAX_RECONNECT_SENDS: Final = CONCURRENT_REQUESTS + 3
+"""Each send may use up one broken connection of a pool that the scan has filled."""
+_QUEUEING_SECONDS: Final = 0.15
+"""The time that concurrent requests get to occupy the service's workers before the bystanders are sent."""
+
+
+class TrialRunner:
+    """Carries out trials, each on a healthy service. Its methods raise `ScanStopped` if there is none."""
+
+    def __init__(
+        self, requests: Mapping[str, ScanRequest], tracer: Tracer, health: Health, knowledge: Knowledge, warm_up: WarmUp
+    ) -> None:
+        self._requests = requests
+        self._tracer = tracer
+        self._health = health
+        self._knowledge = knowledge
+        self._warm_up = warm_up
+        self._filled_pools: set[str] = set()
+        """The dependencies that have had an outage while their connection pools were full."""
+
+    async def run(self, trial: Trial, grace_seconds: float = 0.0) -> History:
+        """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
+        if trial.procedure is Procedure.HOLD and trial.faults:
+            return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
+        # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
+        breaks_pool = trial.stage is Stage.OUTAGE or trial.preparation is Preparation.RECONNECT
+        is_first_outage = trial.stage is Stage.OUTAGE and trial.dependency not in self._filled_pools
+        if is_first_outage or (breaks_pool and grace_seconds):
+            await self._fill_pool(trial)
+        await self._begin([trial])
+        if trial.procedure is Procedure.SATURATE:
+            history = await self._saturate(trial)
+            await self._tracer.watch(grace_seconds)
+        elif trial.procedure is Procedure.KEEP_SENDING:
+            history = await self._keep_sending(trial)
+            await self._tracer.watch(grace_seconds)
+        else:
+            history = await self._send_once(trial, grace_seconds)
+        return replace(history, recovery=await self._recover(history))
+
+    async def run_overlapping(self, trials: Sequence[Trial], grace_seconds: float = 0.0) -> HeldCalls:
+        """Run trials whose calls are held, all at the same time. Only the first is certain to get a history."""
+        await self._begin(trials)
+        async with Sends(self._tracer) as sends:
+            held_calls = HeldCalls(self._requests, self._tracer, sends, self._knowledge)
+            await held_calls.run(trials)
+        await self._tracer.watch(grace_seconds)
+        recoveries: dict[str, Recovery] = {}
+        for key, history in held_calls.histories.items():
+            request = history.trial.request
+            if request not in recoveries and all(recovery.is_complete for recovery in recoveries.values()):
+                recoveries[request] = await self._recover(history)
+            held_calls.histories[key] = replace(history, recovery=recoveries.get(request, Recovery()))
+        if len(trials) > 1 and self._health.exit_code() is not None:
+            # Any of the trials may have ended the service, and with it the requests of the others.
+            held_calls.histories.clear()
+            held_calls.disturbed = list(trials)
+        return held_calls
+
+    async def _begin(self, trials: Sequence[Trial]) -> None:
+        if trials[0].preparation is Preparation.RESTART:
+            await self._health.restart()
+            await self._tracer.watch(self._warm_up.boot_seconds)
+            await self._requests[trials[0].request].prepare()
+        else:
+            await self._health.ensure(dict.fromkeys(name for trial in trials for name in trial.requests))
+        self._tracer.forget()
+        for trial in trials:
+            if trial.dependencies:
+                self._health.note_faults(trial)
+
+    async def _fill_pool(self, trial: Trial) -> None:
+        """Send the request many times at once, so that the service has idle connections for an outage to break.
+
+        Requests that are sent one at a time keep only one connection open, which hides a pool that never checks them.
+        """
+        profile = self._knowledge.profiles[trial.request]
+        if not profile.is_concurrent:
+            return
+        await self._health.ensure([trial.request])
+        timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        await self._tracer.inject([brief_delay(trial.dependency, CONCURRENT_REQUESTS)])
+        async with Sends(self._tracer) as sends:
+            burst = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            await sends.wait(burst, math.inf)
+        await self._tracer.revert_all()
+        # The burst may have run into a rate limit, so the request has to succeed again before its trial.
+        self._health.note_faults(trial)
+        self._filled_pools.add(trial.dependency)
+
+    async def _recover(self, history: History) -> Recovery:
+        trial = history.trial
+        is_slow = not self._knowledge.profiles[trial.request].is_concurrent
+        if history.outcome.is_good and (is_slow or not trial.dependencies):
+            self._health.note_success(trial.request)
+            return Recovery()
+        return await self._health.recover(trial.request)
+
+    async def _send_once(self, trial: Trial, grace_seconds: float) -> History:
+        profile = self._knowledge.profiles[trial.request]
+        full_wait = self._knowledge.settings.timeout_seconds + 2 * profile.seconds
+        wait = full_wait if trial.needs_outcome else min(full_wait, profile.patience_seconds)
+        faults = (await self._tracer.inject((*trial.faults, *trial.context)))[: len(trial.faults)]
+        async with Sends(self._tracer) as sends:
+
+            async def send_and_wait() -> Send:
+                send = sends.start(self._requests[trial.request], 2 * full_wait)
+                await sends.wait([send], wait)
+                return send
+
+            if trial.preparation is Preparation.RECONNECT and faults:
+                send = await self._send_on_new_connection(trial, faults, send_and_wait)
+            else:
+                send = await send_and_wait()
+            response = send.response()
+            await self._tracer.refresh()
+            await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), _LATE_CALL_SECONDS)
+            await self._tracer.watch(2 * profile.linger_seconds)
+            await self._tracer.revert_all()
+            await sends.wait([send], profile.patience_seconds)
+        await self._tracer.watch(grace_seconds)
+        took_effect = self._took_effect(trial, faults, send.sent_at)
+        calls = profile.own_calls(self._tracer.calls_since(send.sent_at), self._knowledge.background)
+        return History(trial, response.outcome, response.seconds, took_effect, calls, send.sent_at)
+
+    async def _send_on_new_connection(
+        self, trial: Trial, faults: Sequence[TrialFault], send_and_wait: Callable[[], Awaitable[Send]]
+    ) -> Send:
+        """Reset the open connections, and send the request until it has needed a new one. Return the last send.
+
+        A send may fail on a broken connection without opening another. A client that reconnects in the background makes
+        the call outside of any send, and then lets requests wait or fail.
+        """
+        profile = self._knowledge.profiles[trial.request]
+        await self._tracer.revert(await self._tracer.inject(outage(profile, [trial.dependency]).faults))
+        deadline = now() + profile.patience_seconds
+        # The first send may still have the deadline of its old connection, so a silent server must meet two.
+        remaining_sends = 2 if trial.has_fault("blackhole") else 1
+        for _ in range(_MAX_RECONNECT_SENDS):
+            send = await send_and_wait()
+            await self._tracer.refresh()
+            affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]
+            has_met_fault = any(
+                call.started_at >= send.sent_at and call.outcome is not CallOutcome.PENDING for call in affected
+            )
+            if has_met_fault or (affected and now() >= deadline):
+                remaining_sends -= 1
+            if not remaining_sends or not send.has_ended:
+                break
+            await self._tracer.watch(_SEND_PAUSE_SECONDS)
+        return send
+
+    def _took_effect(self, trial: Trial, faults: Sequence[TrialFault], sent_at: float) -> bool:
+        if trial.stage is Stage.OUTAGE:
+            # A client whose idle connection has been reset notices the outage without any call.
+            return all(map(self._tracer.has_had_effect, faults))
+        # A reconnection between two sends counts, unless it may be that of a poller.
+        is_reconnecting = trial.preparation is Preparation.RECONNECT
+        if not trial.call or (is_reconnecting and not self._knowledge.background.uses(trial.dependency)):
+            return all(map(self._tracer.has_affected_traffic, faults))
+        affected = [call for fault in faults for call in self._tracer.calls_affected_by(fault)]
+        if is_reconnecting and faults:
+            return any(call.ended_at is None or call.ended_at >= sent_at for call in affected)
+        own_calls = self._knowledge.profiles[trial.request].own_calls(affected, self._knowledge.background)
+        return not faults or any(call.started_at >= sent_at for call in own_calls)
+
+    async def _keep_sending(self, trial: Trial) -> History:
+        profile = self._knowledge.profiles[trial.request]
+        settings = self._knowledge.settings
+        faults = await self._tracer.inject(trial.faults)
+        started_at = now()
+        failed_sends = 0
+        async with Sends(self._tracer) as sends:
+            while True:
+                send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
+                await sends.wait([send], math.inf)
+                outcome = send.response().outcome
+                if outcome.is_good:
+                    break
+                failed_sends += 1
+                if now() - started_at >= settings.recovery_seconds:
+                    break
+                await self._tracer.watch(_SEND_PAUSE_SECONDS)
+        seconds = now() - started_at
+        await self._tracer.revert_all()
+        calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
+        took_effect = self._took_effect(trial, faults, started_at)
+        return History(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
+
+    async def _saturate(self, trial: Trial) -> History:
+        profile = self._knowledge.profiles[trial.request]
+        timeout = 2 * self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        faults = await self._tracer.inject(trial.faults)
+        async with Sends(self._tracer) as sends:
+            waiting = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            await self._tracer.watch(_QUEUEING_SECONDS + 2 * profile.seconds)
+            took_effect = await self._tracer.wait_until(
+                lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.patience_seconds
+            )
+            bystanders = [
+                sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
+                for name in trial.bystanders
+            ]
+            await sends.wait(bystanders, math.inf)
+            await self._tracer.revert_all()
+            await sends.wait(waiting, timeout)
+            response = waiting[0].response()
+        responses = tuple(send.response() for send in bystanders)
+        return History(trial, response.outcome, response.seconds, took_effect, bystanders=responses)
+
+
+def _bystander_timeout(profile: RequestProfile, knowledge: Knowledge) -> float:
+    """Return the seconds after which a bystander counts as blocked."""
+    return min(_BLOCKED_SECONDS, knowledge.settings.timeout_seconds / 2) + _NORMAL_TIME_FACTOR * profile.seconds

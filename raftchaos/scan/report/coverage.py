@@ -1,0 +1,191 @@
+"""The wording of what a scan covered: the matrix, what the scan did not test, and what it did not touch."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from raftchaos.model.api.scan_report import CaseStatus, CheckOutcome, DependencyMatrix, MatrixCell, MatrixRow, Need
+from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, UntouchedReason, describe_untouched
+from raftchaos.report.scan.findings import check_label
+from raftchaos.report.text import count_of, format_duration, format_latency, format_names
+from raftchaos.scan.cases import Case, Gap
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.report.wording import describe_outcome, request_label, site_label, without_backticks
+from raftchaos.scan.results import DependencyNeed, ScannedRequest, ScanResult
+
+_NEED_LABELS: Final = {
+    Need.REQUIRED: "required",
+    Need.OPTIONAL: "optional",
+    Need.UNUSED: "-",
+    Need.DEGRADED: "degraded",
+    Need.FALLBACK: "fallback",
+    Need.UNKNOWN: "unknown",
+}
+_MAX_LISTED_OWN_PORTS: Final = 2
+"""A service may have a helper or two on fixed ports, which the user will recognize."""
+_LEGEND: Final = (
+    "A request fails without a required dependency, and works without an optional one. "
+    "Degraded: it succeeds, but its response loses content. Fallback: it is called while another one is down."
+)
+
+_GAPS: Final = {
+    Gap.REQUEST_FAILS: "it fails even without faults",
+    Gap.NO_CALLS: "no request called it. Add a request that does",
+    Gap.CALL_NOT_HIT: "the call was not made again, perhaps because of a cache",
+    Gap.NOT_REPRODUCED: "a problem showed once, but could not be confirmed",
+    Gap.UNREADABLE_PROTOCOL: "raftchaos cannot read this protocol, so it cannot tell which calls write",
+    Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL",
+    Gap.COLD_CALL: "the call is not made every time. Turn off the cache, or vary the request with `${unique}`",
+    Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
+    Gap.NOT_SAMPLED: "a test command gets these faults at only three calls. Name requests with `--url`",
+    Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
+    Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
+    Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
+    Gap.UNDECIDED_REPLAY: "the replay has no result. Scan again without `--replay`",
+    Gap.NOT_CONCURRENT: "this needs concurrent HTTP requests. Name some with `--url`",
+    Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
+    Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
+    Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
+    Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
+    Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
+    Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url`",
+    Gap.NOT_REPEATABLE: (
+        "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or an "
+        "application's `sequence` that creates what it deletes"
+    ),
+    Gap.TOO_MANY_REQUESTS: "there are more requests than a scan tries. Select some with `--url`",
+    Gap.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
+    Gap.NO_EFFECT: "the worker made no call that the fault affects",
+    Gap.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",
+    Gap.JOB_NOT_HIT: "the fault may have fallen between jobs. Let each job sleep for 50 ms, and use a "
+    "producer that works without the worker",
+    Gap.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
+    Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
+    Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
+    Gap.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
+    Gap.CANCELED: "the scan was stopped",
+}
+
+
+def dependency_matrix(result: ScanResult) -> DependencyMatrix:
+    """Return the matrix of requests and dependencies."""
+    dependencies = tuple(dependency.name for dependency in result.dependencies)
+    rows = []
+    for request in result.requests:
+        needs = {need.dependency: need for need in request.needs}
+        cells = (_matrix_cell(needs.get(name, DependencyNeed(name, Need.UNKNOWN))) for name in dependencies)
+        rows.append(MatrixRow(request.name, tuple(cells)))
+    notes = (
+        f"{request_label(request.name)} fails when {' and '.join(combination)} are down together."
+        for request in result.requests
+        for combination in request.failing_combinations
+    )
+    return DependencyMatrix(dependencies, tuple(rows) if dependencies else (), tuple(notes), _LEGEND)
+
+
+def _matrix_cell(need: DependencyNeed) -> MatrixCell:
+    text = _NEED_LABELS[need.need]
+    if need.outcome is not None:
+        if need.outcome.kind is OutcomeKind.BAD_STATUS:
+            text += f" ({need.outcome.status})"
+        elif need.outcome.kind is OutcomeKind.NO_RESPONSE:
+            text += f" (waits over {format_duration(need.seconds)})"
+    return MatrixCell(need.need, text)
+
+
+def explain_gap(gap: Gap, request: str, requests: Iterable[ScannedRequest]) -> str:
+    """Return a clause that says why something was not tested, followed by the remedy if there is one."""
+    if gap is Gap.REQUEST_FAILS:
+        for scanned in requests:
+            if scanned.name == request:
+                return without_backticks(f"it {describe_outcome(scanned.normal_outcome)} even without faults")
+    return _GAPS[gap]
+
+
+def _explain(case: Case, result: ScanResult) -> str:
+    return case.explanation or explain_gap(Gap(case.reason), case.site.request, result.requests)
+
+
+def describe_gaps(result: ScanResult) -> tuple[str, ...]:
+    """Return one sentence for each reason why cases were not tested, beginning with the reason that has the most."""
+    cases_by_explanation: defaultdict[str, list[Case]] = defaultdict(list)
+    for case in result.not_tested:
+        cases_by_explanation[_explain(case, result)].append(case)
+    gaps = sorted(cases_by_explanation.items(), key=lambda gap: -len(gap[1]))
+    return tuple(f"{without_backticks(_describe_cases(cases))}: {explanation}." for explanation, cases in gaps)
+
+
+def _describe_cases(cases: Sequence[Case]) -> str:
+    """Return a phrase such as "2 cases of timeout for GET /cart at redis (GET, SET)"."""
+    sites = [case.site for case in cases]
+    parts = {
+        " of {}": [check_label(case.check) for case in cases if case.site.call or case.site.event],
+        " for {}": [request_label(site.request) if site.request else site.event for site in sites],
+        " at {}": [site.dependency for site in sites],
+        " ({})": [site.call for site in sites if not site.event],
+    }
+    text = count_of(len(cases), "case")
+    for template, names in parts.items():
+        if any(names):
+            text += template.format(format_names(list(dict.fromkeys(filter(None, names)))))
+    return text
+
+
+def check_outcomes(result: ScanResult, accepted: Collection[str]) -> tuple[CheckOutcome, ...]:
+    """Return the worst result of each check for each request and dependency. A new finding is the worst of all."""
+
+    def rank(case: Case) -> tuple[int, bool]:
+        return list(CaseStatus).index(case.status), all(name in accepted for name in case.fingerprints)
+
+    worst_cases: dict[tuple[str, str], Case] = {}
+    for case in sorted(result.cases, key=rank):
+        if case.status is not CaseStatus.NOT_APPLICABLE:
+            worst_cases.setdefault((case.check, site_label(case.site)), case)
+    subjects: defaultdict[tuple[str, CaseStatus, str, str], list[str]] = defaultdict(list)
+    for (check, subject), case in worst_cases.items():
+        fingerprint = min(case.fingerprints, key=lambda name: name in accepted, default="")
+        explanation = _explain(case, result) if case.reason else ""
+        subjects[check, case.status, fingerprint, explanation].append(subject)
+    return tuple(CheckOutcome(*outcome, tuple(names)) for outcome, names in subjects.items())
+
+
+def call_rows(result: ScanResult) -> tuple[tuple[str, str, str], ...]:
+    """Return the calls that each request makes to each dependency without faults."""
+    rows = []
+    for request in result.requests:
+        label = f"{request.name} ({format_latency(request.normal_seconds * 1000)})"
+        for dependency in dict.fromkeys(call.dependency for call in request.calls):
+            calls = (
+                call.name if call.count == 1 else f"{call.name} ({call.count} times)"
+                for call in request.calls
+                if call.dependency == dependency
+            )
+            rows.append((label, dependency, ", ".join(calls)))
+    rows += [
+        ("In the background", dependency.name, ", ".join(dependency.background_calls))
+        for dependency in result.dependencies
+        if dependency.background_calls
+    ]
+    return tuple(rows)
+
+
+def describe_destinations(destinations: Sequence[UntouchedDestination]) -> tuple[str, ...]:
+    """Return sentences about the destinations that got no faults, beginning with those that the user can allow.
+
+    The command's own ports share one sentence, because a test command may listen on a new one in every run.
+    """
+    own_ports = [destination for destination in destinations if destination.reason == UntouchedReason.OWN_PROCESS]
+    others = [destination for destination in destinations if destination.reason != UntouchedReason.OWN_PROCESS]
+    others.sort(key=lambda destination: destination.reason not in OVERRIDABLE_REASONS)
+    if len(own_ports) <= _MAX_LISTED_OWN_PORTS:
+        return tuple(map(_describe_destination, [*others, *own_ports]))
+    first_address = without_backticks(own_ports[0].address)
+    summary = f"{first_address} and {len(own_ports) - 1} other addresses: they are part of the command itself."
+    return (*map(_describe_destination, others), summary)
+
+
+def _describe_destination(destination: UntouchedDestination) -> str:
+    text = f"{without_backticks(destination.address)}: {describe_untouched(destination.reason)}."
+    return f"{text} Allow faults with `--allow-host`." if destination.reason in OVERRIDABLE_REASONS else text

@@ -1,0 +1,148 @@
+"""Build the report of a scan: its verdict, and all of its sentences."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from raftchaos.model.api.scan_report import (
+    FORMAT_VERSION,
+    AcceptedFinding,
+    CaseStatus,
+    ReportedFinding,
+    ScanReport,
+    Severity,
+)
+from raftchaos.model.scan.verdict import ScanTally
+from raftchaos.model.untouched import OVERRIDABLE_REASONS
+from raftchaos.report.text import as_sentence, count_of, format_count, format_duration, format_names
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.report.coverage import (
+    call_rows,
+    check_outcomes,
+    dependency_matrix,
+    describe_destinations,
+    describe_gaps,
+)
+from raftchaos.scan.report.wording import request_label
+from raftchaos.scan.report.workers import trial_table
+from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
+
+_EARLY_ENDINGS: Final = {
+    Gap.OUT_OF_TIME: "ran out of time",
+    Gap.REQUEST_FAILS: "left out a request that fails even without faults",
+    Gap.SERVICE_DOWN: "ended early, because the service was down",
+    Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
+    Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",
+    Gap.UNDECIDED_REPLAY: "could not decide whether the finding is fixed",
+    Gap.TOO_FEW_RESETS: "could not reset the connections often enough",
+    Gap.NO_BACKLOG: "could not keep the worker busy",
+    Gap.JOB_NOT_HIT: "could not confirm that a fault met a job",
+    Gap.FAILS_WITHOUT_FAULT: "saw the worker fail without a fault",
+    Gap.CANNOT_COUNT_JOBS: "ended early, because jobs could not be enqueued or counted",
+}
+
+
+def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = ()) -> ScanReport:
+    """Return the report of a scan. The findings that are listed in `accepted` do not fail it."""
+    accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
+    findings = [_describe(finding, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings]
+    findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
+    found_fingerprints = {finding.fingerprint for finding in findings}
+    tally = _tally(result, findings)
+    return ScanReport(
+        format_version=FORMAT_VERSION,
+        task_id=task_id,
+        verdict=tally.verdict,
+        summary=_summary(result, findings),
+        findings=tuple(findings),
+        matrix=dependency_matrix(ScanResult() if result.is_replay else result),
+        trials=trial_table(result),
+        not_tested=describe_gaps(result),
+        untouched=describe_destinations(result.untouched),
+        absent_findings=tuple(entry for entry in accepted if entry.fingerprint not in found_fingerprints),
+        tally=tally,
+        duration_seconds=result.duration_seconds,
+        facts=_facts(result),
+        checks=check_outcomes(result, accepted_by_fingerprint),
+        calls=call_rows(result),
+    )
+
+
+def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
+    """Return a report together with its data, for JSON on the user's machine."""
+    return ReportWithResult(**msgspec.structs.asdict(report), result=result)
+
+
+def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFinding:
+    text = finding.description.text
+    if other_requests := [request_label(name) for name in finding.requests[1:]]:
+        text += f" This also affects {format_names(other_requests)}."
+    return ReportedFinding(
+        fingerprint=finding.fingerprint,
+        check=finding.check,
+        severity=finding.severity,
+        title=finding.description.title,
+        text=text,
+        fix=finding.description.fix,
+        replay=finding.replay,
+        accepted=accepted,
+    )
+
+
+def _tally(result: ScanResult, findings: Sequence[ReportedFinding]) -> ScanTally:
+    accepted_count = sum(finding.accepted is not None for finding in findings)
+    passed_count = len(result.passed)
+    if result.is_replay:  # A fix can make a check inapplicable, as when the write has become idempotent.
+        passed_count += sum(case.status is CaseStatus.NOT_APPLICABLE for case in result.cases)
+    return ScanTally(
+        new_findings=len(findings) - accepted_count,
+        accepted_findings=accepted_count,
+        passed_cases=passed_count,
+        untested_cases=len(result.not_tested),
+        is_complete=result.is_complete,
+    )
+
+
+def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
+    size = ("Requests", format_count(len(result.requests)))
+    if result.worker is not None:
+        size = ("Jobs per second", f"{result.worker.jobs_per_second:.1f}")
+    return (size, ("Dependencies", format_count(len(result.dependencies))), ("Trials", format_count(result.trials)))
+
+
+def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
+    if result.is_replay and result.is_complete:
+        return "The finding still occurs." if findings else "The finding no longer occurs in its trial."
+    sentences = ["Nothing could be checked."]
+    if tested := sum(case.status in (CaseStatus.PASSED, CaseStatus.FINDING) for case in result.cases):
+        applicable = tested + len(result.not_tested)
+        # The share is rounded down, so that only a scan without gaps claims all of it.
+        share = f"{tested} of {count_of(applicable, 'case')} ({100 * tested // applicable}\N{NO-BREAK SPACE}%)"
+        sentences = [
+            as_sentence(_count_findings(findings)),
+            f"Tested {share} in {format_duration(result.duration_seconds)}.",
+        ]
+    if result.stopped_by is not None:
+        sentences.append(f"The scan {_EARLY_ENDINGS.get(result.stopped_by, 'was stopped before it had finished')}.")
+    elif result.missed_dependencies:
+        sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
+    if spared := [entry.address for entry in result.untouched if entry.reason in OVERRIDABLE_REASONS]:
+        sentences.append(f"This does not cover {format_names(spared)}.")
+    if result.skipped_checks:
+        sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
+    return " ".join(sentences)
+
+
+def _count_findings(findings: Sequence[ReportedFinding]) -> str:
+    """Return a phrase such as "2 new findings (1 high, 1 low), 3 accepted"."""
+    severities = [finding.severity for finding in findings if finding.accepted is None]
+    accepted_count = len(findings) - len(severities)
+    noun = "new finding" if accepted_count else "finding"
+    text = f"no {noun}s"
+    if severities:
+        counts = (f"{severities.count(severity)} {severity}" for severity in Severity if severity in severities)
+        text = f"{count_of(len(severities), noun)} ({', '.join(counts)})"
+    return f"{text}, {accepted_count} accepted" if accepted_count else text

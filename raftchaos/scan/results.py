@@ -1,0 +1,169 @@
+"""The result of a scan as data: what it learned, what it found, and how each case ended. No peer stores it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from raftchaos.model.api.scan_report import CaseStatus, Need, ScanReport, Severity
+from raftchaos.model.calls import CallKind
+from raftchaos.model.untouched import CAPTURE_FAILURES, UntouchedDestination
+from raftchaos.records.record import Count, Finite, Record, Text, Texts
+from raftchaos.scan.cases import Case, Gap, Site
+from raftchaos.scan.history.jobs import ScannedWorker
+from raftchaos.scan.history.outcomes import Outcome
+
+
+class Description(Record, frozen=True):
+    """The wording of a finding."""
+
+    title: str
+    """A few words that no other finding shares, such as "Retry storm against redis"."""
+    text: str
+    """What was measured, in full sentences. Likely causes belong in the fix."""
+    fix: str
+    """What to change, in full sentences. Code is enclosed in backticks."""
+
+
+class Finding(Record, frozen=True, kw_only=True):
+    """A confirmed weakness. It stands for all trials that show the same root cause."""
+
+    fingerprint: Text
+    """A readable identifier that is the same in every scan, such as `timeout:redis`."""
+    check: Text
+    cause: Text
+    severity: Severity
+    sites: tuple[Site, ...]
+    """The site of each trial. They all have the same dependency."""
+    evidence: Any
+    """What the check measured in the first trial. The check defines the type."""
+    further_evidence: tuple[Any, ...] = ()
+    """The same for the other trials."""
+    replay: Text
+    """The ID that selects the first trial in another scan."""
+    description: Description = Description("", "", "")
+    """The result of the check's `describe`."""
+
+    @property
+    def site(self) -> Site:
+        """The site of the first trial."""
+        return self.sites[0]
+
+    @property
+    def dependency(self) -> str:
+        """The name of the dependency that had the faults."""
+        return self.site.dependency
+
+    @property
+    def requests(self) -> tuple[str, ...]:
+        """The names of the affected requests."""
+        return tuple(dict.fromkeys(site.request for site in self.sites if site.request))
+
+    @property
+    def calls(self) -> tuple[str, ...]:
+        """The names of the affected calls. There are none if the faults affected the whole dependency."""
+        return tuple(dict.fromkeys(site.call for site in self.sites if site.call))
+
+
+class Dependency(Record, frozen=True):
+    """A server that the service called through a proxy."""
+
+    name: Text
+    protocol: Text
+    client_library: Text = ""
+    """The client library as the handshake revealed it, or an empty string."""
+    background_calls: Texts = ()
+    """The names of the calls that the service made while no request was in progress."""
+
+
+class LearnedCall(Record, frozen=True):
+    """A distinct call that a request makes when no fault is active."""
+
+    dependency: Text
+    name: Text
+    kind: CallKind
+    count: Count
+    """How often one request makes the call."""
+
+
+class DependencyNeed(Record, frozen=True):
+    """Whether a request needs a dependency."""
+
+    dependency: Text
+    need: Need
+    outcome: Outcome | None = None
+    """The outcome of the request while the dependency was down, if that was tried."""
+    seconds: Finite = 0.0
+    """How long the request then took or, without a response, how long it was awaited."""
+
+
+class ScannedRequest(Record, frozen=True):
+    """A request, its calls, and its row of the matrix."""
+
+    name: Text
+    writes: bool
+    normal_outcome: Outcome
+    """The outcome without faults. If it is not good, the request was not scanned."""
+    normal_seconds: Finite
+    calls: tuple[LearnedCall, ...] = ()
+    needs: tuple[DependencyNeed, ...] = ()
+    """One entry for each dependency of the scan, in the same order."""
+    failing_combinations: tuple[Texts, ...] = ()
+    """The sets of optional dependencies that make the request fail when they are down together."""
+
+
+class SkippedRequest(Record, frozen=True):
+    """A request that was left out before the first trial."""
+
+    reason: Gap
+    request: Text
+
+
+class ScanResult(Record, frozen=True):
+    """Everything that a scan learned and found."""
+
+    dependencies: tuple[Dependency, ...] = ()
+    requests: tuple[ScannedRequest, ...] = ()
+    findings: tuple[Finding, ...] = ()
+    """The findings, most severe first."""
+    cases: tuple[Case, ...] = ()
+    """One entry for each combination of a check and a site."""
+    skipped_checks: Texts = ()
+    """The checks that the user has left out."""
+    is_replay: bool = False
+    undisturbed_dependencies: Texts = ()
+    """The dependencies in use at which no fault took effect."""
+    untouched: tuple[UntouchedDestination, ...] = ()
+    trials: Count = 0
+    duration_seconds: Finite = 0.0
+    stopped_by: Gap | None = None
+    """Why the scan ended early or had to leave out a request that the user named, or None."""
+    worker: ScannedWorker | None = None
+    """The worker and its trials, if the scan was one of a worker. It then has no `requests`."""
+
+    @property
+    def passed(self) -> tuple[Case, ...]:
+        """The cases whose trials all took effect, and revealed no weakness."""
+        return tuple(case for case in self.cases if case.status is CaseStatus.PASSED)
+
+    @property
+    def not_tested(self) -> tuple[Case, ...]:
+        """The cases that apply, but have no result."""
+        return tuple(case for case in self.cases if case.status is CaseStatus.NOT_TESTED)
+
+    @property
+    def missed_dependencies(self) -> tuple[str, ...]:
+        """The names or addresses of the dependencies that were due for faults, but got none or refused one."""
+        without_proxy = [entry.address for entry in self.untouched if entry.reason in CAPTURE_FAILURES]
+        refused = [case.site.dependency for case in self.cases if case.reason == Gap.FAULT_REFUSED]
+        return tuple(dict.fromkeys([*without_proxy, *refused, *self.undisturbed_dependencies]))
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the scan has tried all that its requests allow. Only such a scan can pass."""
+        return self.stopped_by is None and not self.missed_dependencies
+
+
+class ReportWithResult(ScanReport, frozen=True, kw_only=True):
+    """The JSON output of `raftchaos scan`: the report, and the data from which it was made."""
+
+    result: ScanResult

@@ -1,0 +1,37 @@
+"""The settings of a scan."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raftchaos.scan.history.jobs import WorkerTrial
+
+
+@dataclass(frozen=True)
+class ScanSettings:
+    """The time limits of a scan."""
+
+    timeout_seconds: float = 10.0
+    """How long a request may wait for a dependency. A longer wait is a finding of the timeout check."""
+    recovery_seconds: float = 10.0
+    """How long a service may keep failing after a single failed call. A longer time is a finding, too."""
+    startup_seconds: float = 60.0
+    """How long a restarted service may take until it responds well."""
+    budget_seconds: float = 600.0
+    """The time after which the scan stops, and lists the remaining trials as not tested."""
+
+
+@dataclass(frozen=True)
+class WorkerSettings:
+    """The trials that the scan of a worker runs, and its demands on the worker."""
+
+    recovery_seconds: float = 30.0
+    """How long jobs may stay open after a fault while the worker finishes no job at all."""
+    forbids_duplicates: bool = False
+    """Whether a job that is done twice is a finding. It is counted in any case."""
+    selection: tuple[str, ...] = ()
+    """The kinds of fault, or the names of single trials, to run. If it is empty, all trials run."""
+
+    def selects(self, trial: WorkerTrial) -> bool:
+        """Return whether a trial is to be run."""
+        return not self.selection or any(map(trial.matches, self.selection))

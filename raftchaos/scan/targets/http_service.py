@@ -1,0 +1,77 @@
+"""An HTTP service that runs as a process on this machine, and the errors of its start."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import AsyncIterator, Sequence
+
+from raftchaos.scan.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.report.wording import describe_exit
+from raftchaos.scan.targets.process import LoggedCommand, ScannedCommand
+from raftchaos.scan.workloads.http import readiness
+from raftchaos.scan.workloads.http.requests import HttpScanRequest
+
+
+class RestartableService:
+    """The `Target` for a command that starts an HTTP service."""
+
+    def __init__(self, command: ScannedCommand, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
+        self._command = command
+        self._requests = requests
+        self._start_timeout = start_timeout
+
+    def exit_code(self) -> int | None:
+        return self._command.exit_code()
+
+    async def restart(self) -> None:
+        """Start the service again, and wait until it listens. If it never does, the next requests show that."""
+        origins = {request.declared.origin for request in self._requests}
+        deadline = time.monotonic() + self._start_timeout
+        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(origins, deadline))
+        for request in self._requests:
+            request.session.may_have_expired = True
+
+
+@contextlib.asynccontextmanager
+async def running_service(arguments: Sequence[str], origin: str, start_timeout: float) -> AsyncIterator[None]:
+    """Run a service without capture for the duration of the block, so that its requests can be tried before a scan.
+
+    Raises:
+        ScanNotStarted: The service does not respond at `origin`, or another one already does.
+        UsageError: The command cannot be started.
+    """
+    if await readiness.is_running(origin):
+        raise already_running_error(origin)
+    deadline = time.monotonic() + start_timeout
+    async with LoggedCommand(arguments) as command:
+        is_running = await command.start_and_wait_for(lambda: readiness.wait_until_running(origin, deadline))
+        if (exit_code := command.exit_code()) is not None:
+            raise exited_error(command, exit_code)
+        if not is_running:
+            raise silent_command_error(f"{origin} did not respond within {start_timeout:g} s", command)
+        yield
+
+
+def already_running_error(origin: str) -> ScanNotStarted:
+    return ScanNotStarted.because(
+        StartProblem.ALREADY_RUNNING,
+        f"{origin} already responds, although the command has not been started",
+        hint="stop that service: the scan must start it in order to see its connections",
+    )
+
+
+def exited_error(command: LoggedCommand, exit_code: int, further_advice: str = "") -> ScanNotStarted:
+    return ScanNotStarted.because(
+        StartProblem.COMMAND_EXITED,
+        f"the command {describe_exit(exit_code)} before the scan began; {command.describe_output()}",
+        hint=f"the command must start the service and stay in the foreground{further_advice}",
+    )
+
+
+def silent_command_error(message: str, command: LoggedCommand) -> ScanNotStarted:
+    return ScanNotStarted.because(
+        StartProblem.NO_RESPONSE,
+        f"{message}; {command.describe_output()}",
+        hint="check the host and the port, or allow more time with --start-timeout",
+    )

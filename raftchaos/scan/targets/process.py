@@ -1,0 +1,207 @@
+"""The user's command during a scan: either the service, or a test command that is run again for each trial."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import tempfile
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
+
+import psutil
+
+from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_process
+from raftchaos.capture.unavailable import CaptureUnavailable
+from raftchaos.client import Client
+from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
+
+if TYPE_CHECKING:
+    from raftchaos.capture.session import Capture
+
+T = TypeVar("T")
+
+_TAIL_BYTES: Final = 2_000
+"""How much of the command's output an error message quotes. This is about one screen."""
+_MAX_LOG_BYTES: Final = 16 * 2**20
+"""The size at which the log is shortened. A service in a retry loop can write that much in a few seconds."""
+_KEPT_LOG_BYTES: Final = 2**20
+_LOG_CHECK_SECONDS: Final = 0.5
+_STOP_GRACE_SECONDS: Final = 1.0
+"""The time between SIGTERM and SIGKILL at the end. A service may otherwise wait long for requests that hang."""
+
+
+def _public_name(command: Sequence[str]) -> str:
+    """Return the program and the arguments that name files, such as tests. Any other argument may be a secret."""
+    program, *arguments = command
+    paths = [argument for argument in arguments if os.path.exists(argument.partition("::")[0])]
+    return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
+
+
+def shorten_log(log: BinaryIO, max_bytes: int, kept_bytes: int) -> None:
+    """Keep only the end of a file in append mode if it is too large. Output that arrives meanwhile may be lost."""
+    size = os.fstat(log.fileno()).st_size
+    if size > max_bytes:
+        tail = os.pread(log.fileno(), kept_bytes, size - kept_bytes)
+        log.truncate(0)
+        log.write(tail)
+
+
+class LoggedCommand:
+    """A command with its output in a log file. At most one instance of it runs at a time.
+
+    This is an asynchronous context manager. On exit it stops the command with its descendants, and removes the log
+    unless `keep_log` was called.
+    """
+
+    def __init__(self, arguments: Sequence[str], ca_files: tuple[Path, ...] = ()) -> None:
+        self.arguments = tuple(arguments)
+        self._process: SupervisedProcess | None = None
+        self._ca_files = ca_files
+        self._keeps_log = False
+        self._cleanup = contextlib.AsyncExitStack()
+
+    async def __aenter__(self) -> Self:
+        async with contextlib.AsyncExitStack() as cleanup:
+            descriptor, name = tempfile.mkstemp(prefix="raftchaos-scan-", suffix=".log")
+            os.close(descriptor)
+            self.log_file = Path(name)
+            cleanup.callback(self._remove_log)
+            # In append mode, the output continues at the beginning after the file was emptied.
+            self._log = cleanup.enter_context(self.log_file.open("a+b", buffering=0))
+            self._limit_log()
+            cleanup.callback(self._stop_limiting_log)
+            await self._acquire_resources(cleanup)
+            cleanup.push_async_callback(self.stop)
+            self._cleanup = cleanup.pop_all()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._cleanup.aclose()
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        """Acquire what must outlast the command's processes. A plain command needs nothing."""
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        return await start_process(self.arguments, options)
+
+    def _limit_log(self) -> None:
+        """Shorten the log now and at regular intervals. Unlike a pipe, a file never blocks the command."""
+        self._log_timer = asyncio.get_running_loop().call_later(_LOG_CHECK_SECONDS, self._limit_log)
+        shorten_log(self._log, _MAX_LOG_BYTES, _KEPT_LOG_BYTES)
+
+    def _stop_limiting_log(self) -> None:
+        self._log_timer.cancel()
+
+    def _remove_log(self) -> None:
+        if not self._keeps_log:
+            self.log_file.unlink(missing_ok=True)
+
+    def keep_log(self) -> Path:
+        """Keep the log after the scan, and return its path."""
+        self._keeps_log = True
+        return self.log_file
+
+    def clear_log(self) -> None:
+        """Discard the output so far."""
+        self._log.truncate(0)
+
+    def describe_output(self) -> str:
+        """Return a clause for an error message that quotes the end of the output. A longer log is kept."""
+        start = max(0, os.fstat(self._log.fileno()).st_size - _TAIL_BYTES)
+        tail = os.pread(self._log.fileno(), _TAIL_BYTES, start).decode(errors="replace").strip()
+        if not tail:
+            return "the command printed nothing"
+        quoted_tail = "".join(f"\n  | {line}" for line in tail.splitlines())
+        if start == 0:
+            return f"the command printed:{quoted_tail}"
+        return f"the command's output is in {self.keep_log()}, and ends with:{quoted_tail}"
+
+    async def start(self) -> SupervisedProcess:
+        """Start the command, after stopping what is left of its previous instance.
+
+        Raises:
+            UsageError: The command does not exist or is not executable.
+        """
+        if self._process is not None:
+            await self.stop()
+            await self._process.start()
+            return self._process
+        options = ProcessOptions(stdout=self._log, stderr=self._log, ca_files=self._ca_files)
+        self._process = await self._start_first_instance(options)
+        return self._process
+
+    async def start_and_wait_for(self, work: Callable[[], Awaitable[T]]) -> T | None:
+        """Start the command, and return the result of `work`. If the command exits first, return None."""
+        process = await self.start()
+        working = asyncio.ensure_future(work())
+        exiting = asyncio.ensure_future(process.wait())
+        try:
+            await asyncio.wait([working, exiting], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            working.cancel()
+            exiting.cancel()
+            await asyncio.gather(working, exiting, return_exceptions=True)
+        return working.result() if process.exit_code() is None else None
+
+    def exit_code(self) -> int | None:
+        """Return the exit code, or the negated number of the fatal signal, or None while the command is running."""
+        return None if self._process is None else self._process.exit_code()
+
+    async def stop(self) -> None:
+        """Stop the command and its descendants."""
+        if self._process is not None:
+            await self._process.stop(_STOP_GRACE_SECONDS)
+
+    @contextlib.contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Suspend the command and its descendants within a block, except for those that belong to another user."""
+        supervisor_pid = None if self._process is None else self._process.supervisor_pid
+        processes = []
+        if supervisor_pid is not None:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                processes = psutil.Process(supervisor_pid).children(recursive=True)
+        try:
+            _signal_all(processes, signal.SIGSTOP)
+            yield
+        finally:
+            _signal_all(processes, signal.SIGCONT)
+
+    async def kill(self) -> None:
+        """End the command and its descendants with SIGKILL."""
+        if self._process is not None:
+            await self._process.stop(grace_seconds=0)
+
+
+def _signal_all(processes: Sequence[psutil.Process], number: signal.Signals) -> None:
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+            process.send_signal(number)
+
+
+class ScannedCommand(LoggedCommand):
+    """The command of a scan, whose connections are captured if this machine allows that."""
+
+    def __init__(self, client: Client, plan: ScanPlan, on_notice: Callable[[ScanNotice], None]) -> None:
+        from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
+
+        super().__init__(plan.command, plan.ca_files)
+        self.name = _public_name(plan.command)
+        self.capture: Capture = Capture(client, hosts=plan.hosts)
+        self.is_captured = True
+        """Whether connections are captured. It is known once the command has been started."""
+        self._on_notice = on_notice
+
+    async def _acquire_resources(self, cleanup: contextlib.AsyncExitStack) -> None:
+        await cleanup.enter_async_context(self.capture)
+
+    async def _start_first_instance(self, options: ProcessOptions) -> SupervisedProcess:
+        try:
+            return await self.capture.start(self.arguments, options)
+        except CaptureUnavailable as error:
+            self.is_captured = False
+            self._on_notice(CaptureSkipped(error.message))
+            return await super()._start_first_instance(options)

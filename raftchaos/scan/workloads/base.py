@@ -1,0 +1,120 @@
+"""The interface between the engine and a workload."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from typing import Generic, Protocol, TypeVar
+
+from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
+from raftchaos.scan.check import BaseCheck, Judgment
+from raftchaos.scan.results import Dependency, ScanResult
+from raftchaos.scan.tracer import Tracer
+
+
+class AnyHistory(Protocol):
+    """The history of a trial of any workload, as the engine sees it."""
+
+    @property
+    def trial(self) -> AnyTrial:
+        """The trial that was run."""
+
+    @property
+    def took_effect(self) -> bool:
+        """Whether the faults affected what they were meant for."""
+
+    @property
+    def gap(self) -> Gap | None:
+        """The reason why no check can pass this trial, or None. It is set if the faults did not take effect."""
+
+
+CheckT = TypeVar("CheckT", bound=BaseCheck)
+TrialT = TypeVar("TrialT", bound=AnyTrial)
+HistoryT = TypeVar("HistoryT", bound=AnyHistory)
+
+
+class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
+    """The work that a target does during a scan, and the procedures by which its trials are carried out.
+
+    Any asynchronous method may raise `ScanStopped`.
+    """
+
+    tracer: Tracer
+    """The connection to the proxies. The engine reverts its faults at the end."""
+
+    # ---- Planning
+
+    @abstractmethod
+    async def learn(self) -> None:
+        """Watch the target without faults."""
+
+    @abstractmethod
+    def sites(self) -> Iterable[Site]:
+        """Return every site that is known so far, including those that cannot get faults."""
+
+    @abstractmethod
+    def plan(self, check: CheckT, site: Site) -> Iterable[TrialT | Exemption]:
+        """Return a check's plan for a site."""
+
+    def exploratory_trials(self) -> Iterable[TrialT]:
+        """Return the trials that run whatever the checks are, because they may reveal further sites."""
+        return ()
+
+    def next_batch(self, pending: Sequence[TrialT]) -> Sequence[TrialT]:
+        """Choose the next trial, or several that can run at the same time."""
+        return pending[:1]
+
+    def reason_to_skip(self, trial: TrialT, *, has_similar_finding: bool) -> Gap | None:
+        """Return why a trial is not worth its time, or None if it is."""
+        return None
+
+    # ---- Running
+
+    @abstractmethod
+    async def run(self, batch: Sequence[TrialT]) -> Sequence[HistoryT]:
+        """Carry out trials, and return their histories. A trial that gets none is offered again.
+
+        Raises:
+            UsageError, FaultRefused: The batch is a single trial, and the peer cannot inject its faults.
+        """
+
+    def attempts_allowed(self, trial: TrialT) -> int:
+        """Return how often a trial is run if its faults do not take effect."""
+        return 1
+
+    async def look_for_late_damage(self, upcoming: Sequence[TrialT]) -> None:
+        """Examine the target before the next trials or, if there are none, for the last time."""
+
+    def take_revisions(self) -> Sequence[HistoryT]:
+        """Return the histories that later events have changed since the previous call."""
+        return ()
+
+    # ---- Judging
+
+    @abstractmethod
+    def judge(self, check: CheckT, history: HistoryT) -> Judgment:
+        """Return a check's judgment of a history."""
+
+    async def passes_control(self, history: HistoryT) -> bool:
+        """Return whether a trial goes well without its faults. A workload without controls reproduces nothing."""
+        return False
+
+    async def repeat(self, history: HistoryT, grace_seconds: float) -> HistoryT:
+        """Run a trial again after its control, and leave the target alone for some time after the faults."""
+        raise NotImplementedError
+
+    def kind_of(self, trial: TrialT) -> object:
+        """Return a value that is equal for trials so similar that a failed reproduction in one stands for all."""
+        return trial.key
+
+    def note_damage(self, history: HistoryT) -> None:
+        """Take into account that the aftermath of a trial is a finding."""
+
+    def dependencies(self) -> tuple[Dependency, ...]:
+        """Return the dependencies to which the target has connected."""
+        clients = sorted(self.tracer.clients.values(), key=lambda client: client.proxy)
+        return tuple(Dependency(client.proxy, client.protocol.value, client.library) for client in clients)
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        """Add what only this workload knows to the result."""
+        return result

@@ -1,0 +1,1 @@
+"""HTTP requests: `sources` and `openapi` declare them, `requests` sends them, and `readiness` awaits a service."""

@@ -1,0 +1,182 @@
+"""Waiting for a service to start, and sending each request once before the scan.
+
+Services become ready in stages: the port opens, a reverse proxy or the framework answers 404 or 503, and some routes
+fail until their connection pools are filled. The first requests also open lazy connections, which creates their
+proxies, so that all targets are known before the first fault.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from http import HTTPStatus
+from typing import Final
+
+import aiohttp
+from yarl import URL
+
+from raftchaos.errors import UsageError
+from raftchaos.model.http_requests import SequenceRequest
+from raftchaos.network.http_client import describe_request_error, http_session
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
+from raftchaos.scan.workloads.http.sources import DeclaredRequest
+
+_CONNECT_INTERVAL_SECONDS: Final = 0.02
+_RETRY_INTERVAL_SECONDS: Final = 0.25
+_LATE_ROUTE_SECONDS: Final = 2.0
+"""How long requests may still fail once another one has shown that the service is up."""
+_ERROR_NOTICE_SECONDS: Final = 3.0
+"""How long all requests get errors before a notice appears, which lets the user spot a mistyped URL."""
+_CREDENTIAL_REJECTIONS: Final = (
+    HTTPStatus.BAD_REQUEST,
+    HTTPStatus.UNAUTHORIZED,
+    HTTPStatus.FORBIDDEN,
+    HTTPStatus.UNPROCESSABLE_ENTITY,
+    HTTPStatus.TOO_MANY_REQUESTS,
+)
+"""The statuses after which credentials are not sent again, because that could lock the account."""
+_RUNNING_CHECK_SECONDS: Final = 2.0
+_GATEWAY_STATUSES: Final = (HTTPStatus.BAD_GATEWAY, HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.GATEWAY_TIMEOUT)
+_CHUNK_BYTES: Final = 64 * 1024
+
+
+def _is_unanswered(outcome: Outcome) -> bool:
+    """Return whether an outcome is what a service gives that has not started yet."""
+    return outcome.kind in (OutcomeKind.NO_CONNECTION, OutcomeKind.NO_RESPONSE) or outcome.status in _GATEWAY_STATUSES
+
+
+async def is_running(origin: str) -> bool:
+    """Return whether a service is running at an origin. A reverse proxy whose service is down does not count."""
+    (request,) = create_http_requests([DeclaredRequest("GET /", origin, (SequenceRequest(path="/"),))], None, None)
+    outcome = await request.warm_up(_RUNNING_CHECK_SECONDS)
+    return not _is_unanswered(outcome)
+
+
+async def wait_until_running(origin: str, deadline: float) -> bool:
+    """Wait until `is_running` holds or the deadline (monotonic) has passed, and return whether it holds."""
+    if await wait_until_listening([origin], deadline) is not None:
+        return False
+    while not await is_running(origin):
+        if time.monotonic() >= deadline:
+            return False
+        await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+    return True
+
+
+async def wait_until_listening(origins: Iterable[str], deadline: float) -> str | None:
+    """Wait until all origins accept connections. Return one that does not by the deadline (monotonic), or None."""
+    for origin in origins:
+        try:
+            async with asyncio.timeout(deadline - time.monotonic()):
+                while not await _accepts_connection(URL(origin)):  # noqa: ASYNC110 - A port gives no notice.
+                    await asyncio.sleep(_CONNECT_INTERVAL_SECONDS)
+        except TimeoutError:
+            return origin
+    return None
+
+
+async def _accepts_connection(origin: URL) -> bool:
+    assert origin.host is not None, "an origin has a host"
+    assert origin.port is not None, "HTTP and HTTPS have default ports"
+    try:
+        transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, origin.host, origin.port)
+    except OSError:
+        return False
+    transport.close()
+    return True
+
+
+async def warm_up(
+    requests: Sequence[HttpScanRequest],
+    timeout: float,
+    deadline: float,
+    error_seconds: float = math.inf,
+    on_lasting_error: Callable[[str, Outcome], None] = lambda name, outcome: None,
+) -> dict[str, Outcome]:
+    """Send the requests one at a time, repeat those that fail as during a start, and return the outcomes by name.
+
+    Args:
+        timeout: The seconds for which each request may wait.
+        deadline: The monotonic time after which no request is repeated.
+        error_seconds: How long requests are repeated after the first error that a mistyped URL would also cause.
+        on_lasting_error: Called once, with a request's name and its outcome, if such errors last for a few seconds.
+    """
+    outcomes: dict[str, Outcome] = {}
+    pending = list(requests)
+    first_error_at = math.inf
+    has_notified = False
+    while True:
+        for request in pending:
+            if request.name not in outcomes or request.session.failure is not None:
+                await request.prepare()
+            outcome = await request.warm_up(timeout)
+            outcomes[request.name] = outcome
+            if _is_unanswered(outcome):
+                continue
+            if not _may_be_starting(request, outcome):
+                deadline = min(deadline, time.monotonic() + _LATE_ROUTE_SECONDS)
+                continue
+            first_error_at = min(first_error_at, time.monotonic())
+            if not has_notified and time.monotonic() >= first_error_at + _ERROR_NOTICE_SECONDS:
+                has_notified = True
+                on_lasting_error(request.name, outcome)
+        pending = [request for request in pending if _may_be_starting(request, outcomes[request.name])]
+        is_silent = any(_is_unanswered(outcomes[request.name]) for request in pending)
+        give_up_at = deadline if is_silent else min(deadline, first_error_at + error_seconds)
+        if not pending or time.monotonic() >= give_up_at:
+            return outcomes
+        await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+
+
+def _may_be_starting(request: HttpScanRequest, outcome: Outcome) -> bool:
+    """Return whether a request is worth repeating. A front proxy may give any error until its backend is up."""
+    if outcome.is_good or request.is_misconfigured:
+        return False
+    plan = request.session.http.plan
+    may_have_credentials = (
+        request.writes or plan.login or plan.headers or any(step.headers for step in request.declared.steps)
+    )
+    return not (may_have_credentials and outcome.status in _CREDENTIAL_REJECTIONS)
+
+
+async def fetch_document(
+    url: str, headers: Mapping[str, str], max_bytes: int, deadline: float, error_seconds: float
+) -> bytes:
+    """Download a document from a service that may still be starting. Reading stops soon after `max_bytes`.
+
+    `error_seconds` has the same meaning as for `warm_up`.
+
+    Raises:
+        UsageError: The service refuses the request, or does not serve the document by the deadline (monotonic).
+    """
+    problem = "there was no response"
+    give_up_at = math.inf
+    try:
+        async with asyncio.timeout(deadline - time.monotonic()), http_session() as session:
+            while True:
+                try:
+                    # A redirect could take the headers to another host.
+                    async with session.get(url, headers=headers, allow_redirects=False) as response:
+                        if response.status == HTTPStatus.OK:
+                            return await _read_body(response, max_bytes)
+                        problem = f"got status {response.status}"
+                    if response.status not in _GATEWAY_STATUSES:
+                        give_up_at = min(give_up_at, time.monotonic() + error_seconds)
+                        if time.monotonic() >= give_up_at or (headers and response.status in _CREDENTIAL_REJECTIONS):
+                            break
+                except aiohttp.ClientError as error:
+                    problem = describe_request_error(error)
+                await asyncio.sleep(_RETRY_INTERVAL_SECONDS)
+    except TimeoutError:
+        problem += ", and the time is up"
+    raise UsageError(f"cannot download the OpenAPI document: {problem}", hint="check its URL, or name a file instead")
+
+
+async def _read_body(response: aiohttp.ClientResponse, max_bytes: int) -> bytes:
+    body = bytearray()
+    while len(body) <= max_bytes and (chunk := await response.content.read(_CHUNK_BYTES)):
+        body += chunk
+    return bytes(body)

@@ -1,0 +1,204 @@
+"""The HTTP requests of a scan. They are sent and judged like those of a probe (see `raftchaos.probes.http`).
+
+All requests to the origin of the application share its login. The login happens only in `prepare`, which is never
+called during a fault. A 401 that a fault causes is therefore reported, and the calls of a login are attributed to no
+request. Secrets are read by this process, and are sent only to the service.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from raftchaos.errors import UsageError
+from raftchaos.model.http_requests import RequestPlan, SequenceRequest
+from raftchaos.model.reasons.probe_failure_text import describe_failure
+from raftchaos.model.schema.error_text import format_expectation
+from raftchaos.model.spec.application import ApplicationSpec
+from raftchaos.model.state.probe_failures import (
+    AddressForbidden,
+    CaptureFailed,
+    CertificatesUnreadable,
+    InvalidHttpResponse,
+    LoginFailed,
+    ProbeFailure,
+    RedirectChanged,
+    ResponseFailure,
+    ResponseTimeout,
+    SecretUnavailable,
+    SequenceFailed,
+    TlsHandshakeFailed,
+    UnexpectedStatus,
+)
+from raftchaos.probes.access import DirectAccess
+from raftchaos.probes.base import ProbePolicy, ProbeUnavailableError
+from raftchaos.probes.http.response_checks import ResponseChecker
+from raftchaos.probes.http.sequence import ExpectationCheck
+from raftchaos.probes.http.session import HttpSession
+from raftchaos.probes.response import HttpResponse
+from raftchaos.probes.secret_files import read_secrets_for_url
+from raftchaos.probes.service_client import HttpRequest, ServiceClient
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.learning import WARM_SENDS
+from raftchaos.scan.procedures.learn import Period
+from raftchaos.scan.tracer import now
+from raftchaos.scan.workloads.http.content import UsualContent
+from raftchaos.scan.workloads.http.sources import DeclaredRequest
+
+_SECRETS_TIMEOUT_SECONDS: Final = 10.0
+_ACCESS: Final = DirectAccess(ProbePolicy())
+
+
+class OriginSession:
+    """The login and the secrets that all requests to one origin share."""
+
+    def __init__(self, plan: RequestPlan, secret_dir: Path | None) -> None:
+        self._secret_dir = secret_dir
+        self._is_prepared = False
+        self.http = HttpSession(plan, _ACCESS, self._read_secrets)
+        self.failure: ProbeFailure | None = None
+        """Why there is no session yet, or None if there is one."""
+        self.may_have_expired = False
+        """Whether the latest request failed, so that the service may have forgotten the session."""
+
+    async def _read_secrets(self) -> Mapping[str, str]:
+        plan = self.http.plan
+        return await asyncio.to_thread(read_secrets_for_url, self._secret_dir, plan.origin, plan.secret_names())
+
+    async def prepare(self) -> None:
+        """Log in if there is no session yet, or if it may have expired. No login is in progress when this returns."""
+        if not self._is_prepared:
+            try:
+                await self.http.prepare(_SECRETS_TIMEOUT_SECONDS)
+            except ProbeUnavailableError as error:
+                self.failure = error.failure
+                return
+            self.failure = None
+            self._is_prepared = True
+        elif self.may_have_expired:
+            await self.http.renew_login()
+        self.may_have_expired = False
+
+
+class HttpScanRequest:
+    """A `ScanRequest` that sends an HTTP request or a sequence. Each sending has its own connections."""
+
+    is_concurrent = True
+
+    def __init__(self, declared: DeclaredRequest, session: OriginSession) -> None:
+        self.name = declared.name
+        self.writes = declared.writes
+        self.declared = declared
+        self.session = session
+        self.is_misconfigured = False
+        """Whether the latest sending failed for a reason that waiting cannot remove, such as a missing secret."""
+        self.first_send: Period | None = None
+        """The time of the first send that succeeded, when the caches of the service were still cold."""
+        self._checker = ResponseChecker()
+        self._usual_content = UsualContent()
+
+    async def prepare(self) -> None:
+        """Read the secrets, and log in if necessary."""
+        await self.session.prepare()
+
+    async def send(self, timeout: float) -> Outcome:
+        """Send the request once. The first good response completes the baseline."""
+        outcome = await self.warm_up(timeout)
+        if outcome.is_good and self._checker.baseline is None:
+            self._checker.baseline = self._checker.take_new_shapes()
+        return outcome
+
+    async def warm_up(self, timeout: float) -> Outcome:
+        """Send the request once, and leave the baseline open for a further response.
+
+        The very first response is often not typical. For example, a PUT creates its resource only once.
+        """
+        if self.session.failure is not None:
+            self.is_misconfigured = _is_permanent(self.session.failure)
+            return _failure_outcome(self.session.failure, status=None)
+        iteration = self.session.http.begin(self.declared.steps)
+        check = ExpectationCheck(self._checker, len(self.declared.steps), self.declared.expect)
+        bodies: list[str] = []
+
+        async def send_step(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
+            # A client performs only one DNS lookup at a time, so concurrent requests cannot share one.
+            response = await ServiceClient(_ACCESS).send(self.session.http.plan, request)
+            bodies.append(response.text)
+            return response
+
+        sent_at = now()
+        failure: ProbeFailure | None
+        try:
+            async with asyncio.timeout(timeout):
+                failure = await iteration.run(check, send=send_step)
+        except TimeoutError:
+            failure = iteration.name_request(ResponseTimeout(timeout))
+        except ProbeUnavailableError as error:
+            failure = error.failure
+        self.session.may_have_expired = failure is not None
+        self.is_misconfigured = failure is not None and _is_permanent(failure)
+        if failure is not None:
+            return _failure_outcome(failure, iteration.status or None)
+        self.first_send = self.first_send or Period(sent_at, now())
+        if self._usual_content.sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
+            self._usual_content.add(bodies[-1])
+        return Outcome(
+            OutcomeKind.GOOD, iteration.status, lacks_content=self._usual_content.is_missing_from(bodies[-1])
+        )
+
+
+def _cause_of(failure: ProbeFailure) -> ProbeFailure:
+    return failure.cause if isinstance(failure, SequenceFailed | LoginFailed) else failure
+
+
+def _is_permanent(failure: ProbeFailure) -> bool:
+    cause = _cause_of(failure)
+    if isinstance(cause, TlsHandshakeFailed):
+        return cause.verify_error is not None
+    return isinstance(cause, SecretUnavailable | CertificatesUnreadable | AddressForbidden | InvalidHttpResponse)
+
+
+def _failure_outcome(failure: ProbeFailure, status: int | None) -> Outcome:
+    """Classify a failure. `status` is that of the response to the request that failed, if there was one."""
+    cause = _cause_of(failure)
+    detail = describe_failure(failure)
+    if isinstance(cause, UnexpectedStatus):
+        return Outcome(OutcomeKind.BAD_STATUS, status=cause.actual, detail=detail)
+    if isinstance(cause, RedirectChanged):
+        return Outcome(OutcomeKind.BAD_STATUS, status=cause.status, detail=detail)
+    if isinstance(cause, ResponseTimeout):
+        return Outcome(OutcomeKind.NO_RESPONSE, detail=detail)
+    if status is not None or isinstance(cause, ResponseFailure | CaptureFailed):
+        return Outcome(OutcomeKind.BAD_CONTENT, status=status, detail=detail)
+    return Outcome(OutcomeKind.NO_CONNECTION, detail=detail)
+
+
+def create_http_requests(
+    requests: Sequence[DeclaredRequest], application: ApplicationSpec | None, secret_dir: Path | None
+) -> list[HttpScanRequest]:
+    """Return requests that can be sent. Those to the application's origin get its login and its headers.
+
+    Raises:
+        UsageError: A request uses a value that nothing captures, or would send a secret over an unsafe connection.
+    """
+    sessions = {}
+    for origin in {request.origin for request in requests}:
+        plan = _shared_plan(origin, application)
+        origin_requests = [request for request in requests if request.origin == origin]
+        for request in origin_requests:
+            if violation := plan._replace(requests=request.steps).validate():
+                raise UsageError(f"{request.name} cannot be sent, expected {format_expectation(violation)}")
+        all_steps = [step for request in origin_requests for step in request.steps]
+        sessions[origin] = OriginSession(plan._replace(requests=all_steps), secret_dir)
+    return [HttpScanRequest(request, sessions[request.origin]) for request in requests]
+
+
+def _shared_plan(origin: str, application: ApplicationSpec | None) -> RequestPlan:
+    """Return the settings that all requests to an origin have in common."""
+    if application is not None:
+        plan = application.request_plan(application.requests[0])
+        if plan.origin == origin:
+            return plan._replace(headers=application.headers or {}, requests=())
+    return RequestPlan(origin, headers={}, login=(), requests=())

@@ -1,0 +1,158 @@
+"""The HTTP requests that a user declares for a scan: with `--url`, or in an Application document.
+
+`raftchaos.scan.workloads.http.openapi` derives further requests from an OpenAPI document. Nothing here performs I/O.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from raftchaos.errors import UsageError
+from raftchaos.model.http_requests import PLACEHOLDER, SequenceRequest, parse_json_body, split_origin
+from raftchaos.model.probes.base import SecretReference, is_url
+from raftchaos.model.probes.http import HttpExpected
+from raftchaos.model.spec.application import ApplicationRequest, ApplicationSpec
+
+SAFE_METHODS: Final = ("GET", "HEAD", "OPTIONS")
+"""The methods that only read (RFC 9110, section 9.2.1)."""
+MAX_NAME_LENGTH: Final = 100
+"""The length at which the name of a request is cut off, because every finding and every table repeats it."""
+FORM_MEDIA_TYPE: Final = "application/x-www-form-urlencoded"
+_URL_OPTION: Final = re.compile(r"(?:(?P<method>[A-Za-z]+)\s+)?(?P<url>\S+)(?:\s+(?P<body>.+))?", re.DOTALL)
+
+Headers = Mapping[str, str | SecretReference]
+
+
+class DeclaredRequest(NamedTuple):
+    """An HTTP request, or a sequence of them, that a scan treats as one request."""
+
+    name: str
+    origin: str
+    """The scheme, host and port of the service."""
+    steps: tuple[SequenceRequest, ...]
+    expect: HttpExpected | None = None
+    """What the user expects of the last response. Other aspects are compared with the baseline."""
+
+    @property
+    def writes(self) -> bool:
+        """Whether any step may change data."""
+        return any(step.method.upper() not in SAFE_METHODS for step in self.steps)
+
+
+def parse_url_options(texts: Iterable[str], headers: Mapping[str, str]) -> list[DeclaredRequest]:
+    """Parse requests of the form `[METHOD ]URL[ BODY]`. After the first one, a path may stand for the URL.
+
+    As with `curl --data`, the default method for a body is POST. A body is sent as a form unless it is JSON.
+
+    Raises:
+        UsageError: A text has another form. The message does not quote it, because it may contain credentials.
+    """
+    requests: list[DeclaredRequest] = []
+    for position, text in enumerate(texts, start=1):
+        parts = _URL_OPTION.fullmatch(text.strip())
+        url = parts["url"] if parts else ""
+        if requests and url.startswith("/"):
+            url = requests[-1].origin + url
+        elif "://" not in url:
+            url = f"http://{url}"
+        if parts is None or not is_url(url):
+            raise UsageError(
+                f"--url number {position} is not of the form '[METHOD ]URL[ BODY]'",
+                hint="the first one needs a host, and later ones may be paths, as in "
+                """--url http://localhost:8000/cart --url 'POST /orders {"item": 7}'""",
+            )
+        if urlsplit(url).username is not None:
+            raise UsageError(
+                f"--url number {position} contains a user name",
+                hint="pass credentials with --header 'Authorization: …'",
+            )
+        requests.append(_declare_url(parts["method"], url, parts["body"], headers))
+    return requests
+
+
+def _declare_url(method: str | None, url: str, body: str | None, headers: Mapping[str, str]) -> DeclaredRequest:
+    origin, rest = split_origin(url)
+    path = "/" + rest.partition("#")[0].removeprefix("/")
+    default_method = "GET" if body is None else "POST"
+    step = SequenceRequest(path=path, method=(method or default_method).upper(), headers=dict(headers), body=body)
+    if body is not None and parse_json_body(body) is None:
+        step = with_default_headers(step, {"Content-Type": FORM_MEDIA_TYPE})
+    return DeclaredRequest(f"{step.method} {path.partition('?')[0]}", origin, (step,))
+
+
+def with_default_headers(step: SequenceRequest, defaults: Headers) -> SequenceRequest:
+    """Return a request that also has those of the default headers that it does not set itself."""
+    own_headers = step.headers or {}
+    own_names = {name.lower() for name in own_headers}
+    added_headers = {name: value for name, value in defaults.items() if name.lower() not in own_names}
+    return replace(step, headers={**added_headers, **own_headers})
+
+
+def application_requests(application: ApplicationSpec) -> list[DeclaredRequest]:
+    """Return the requests of an application, without its login and its common headers."""
+    requests = []
+    for request in application.requests:
+        plan = application.request_plan(request)
+        steps = []
+        for index, step in enumerate(plan.requests):
+            pending_names = {name for later_step in plan.requests[index:] for name in later_step.capture or {}}
+            pending_names -= {
+                name for earlier in (*plan.login, *plan.requests[:index]) for name in earlier.capture or {}
+            }
+            headers = _headers_without(request.headers or {}, pending_names)
+            steps.append(_without_latency_limit(with_default_headers(step, headers)))
+        requests.append(DeclaredRequest(_display_name(request), plan.origin, tuple(steps), request.expect))
+    return requests
+
+
+def _display_name(request: ApplicationRequest) -> str:
+    """Return a request's method and path if its name only repeats them, as a generated name does, or else its name."""
+    if request.path is None:
+        return request.name
+    method_and_path = f"{request.method.upper()} {request.path.partition('?')[0]}"
+    is_derived = all(word in method_and_path.lower() for word in re.findall("[a-z]+", request.name.lower()))
+    return method_and_path if is_derived else request.name
+
+
+def _headers_without(headers: Headers, pending_names: set[str]) -> Headers:
+    """Return the headers that need none of the values that are still to be captured."""
+    return {
+        name: value
+        for name, value in headers.items()
+        if not isinstance(value, str) or pending_names.isdisjoint(PLACEHOLDER.findall(value))
+    }
+
+
+def _without_latency_limit(step: SequenceRequest) -> SequenceRequest:
+    """Remove `belowMs`. A scan delays calls on purpose, and judges the duration of a request itself."""
+    return step if step.expect is None else replace(step, expect=replace(step.expect, below_ms=None))
+
+
+def without_duplicates(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:
+    """Leave out each request that sends the same as an earlier one, and expects nothing else."""
+    distinct: list[DeclaredRequest] = []
+    for request in requests:
+        if not any(
+            (request.origin, request.steps) == (earlier.origin, earlier.steps)
+            and request.expect in (None, earlier.expect)
+            for earlier in distinct
+        ):
+            distinct.append(request)
+    return distinct
+
+
+def with_unique_names(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:
+    """Shorten long names, and number the requests whose name an earlier one has, as in `GET /search (2)`."""
+    requests_by_name: dict[str, DeclaredRequest] = {}
+    for request in requests:
+        stem = request.name[:MAX_NAME_LENGTH]
+        candidates = itertools.chain([stem], (f"{stem} ({number})" for number in itertools.count(2)))
+        name = next(candidate for candidate in candidates if candidate not in requests_by_name)
+        requests_by_name[name] = request._replace(name=name)
+    return list(requests_by_name.values())

@@ -1,0 +1,246 @@
+"""The workload of a worker: measure it, give each trial jobs of its own, and keep counting them until the end."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.core.ports.scan import ScanSession
+from raftchaos.errors import RaftchaosError, UsageError
+from raftchaos.jobs.errors import JobLedgerError
+from raftchaos.jobs.tracker import JobTracker
+from raftchaos.scan.cases import Gap, ScanStopped, Site
+from raftchaos.scan.check import JobCheck, Judgment
+from raftchaos.scan.history.jobs import (
+    ScannedWorker,
+    WorkerFault,
+    WorkerState,
+    WorkerTrial,
+    WorkerTrialResult,
+    inconclusive_reason,
+)
+from raftchaos.scan.plan import ScanPlan
+from raftchaos.scan.planning.worker_trials import WorkerSchedule, plan_trials
+from raftchaos.scan.procedures.backlog import WorkerTrialRunner
+from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
+from raftchaos.scan.progress import ScanEvent, WorkerMeasured
+from raftchaos.scan.results import ScanResult
+from raftchaos.scan.targets.process import LoggedCommand
+from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.workloads.base import Workload
+
+_QUEUE_LIBRARIES: Final = ("celery", "dramatiq", "rq")
+"""The libraries for which a report names settings, if the worker's command names them."""
+_LAST_LOOK_SECONDS: Final = 1.0
+"""How long the scan keeps counting after its last trial, for jobs that are running a second time."""
+
+
+class _FinishedTrial(NamedTuple):
+    result: WorkerTrialResult
+    numbers: range
+    """The numbers of the trial's jobs."""
+
+
+class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
+    """The jobs of a worker. Call `prepare` before the engine runs.
+
+    Args:
+        session: The task on the peer that injects the faults. The caller finishes it.
+        command: The worker, which has not been started yet.
+        plan: A plan that has a `worker`.
+        on_event: Receives the progress.
+    """
+
+    def __init__(
+        self,
+        session: ScanSession,
+        command: LoggedCommand,
+        jobs: JobTracker,
+        plan: ScanPlan,
+        on_event: Callable[[ScanEvent], None],
+    ) -> None:
+        assert plan.worker is not None, "the plan is that of a worker"
+        self.tracer = Tracer(session)
+        self.error: RaftchaosError | None = None
+        """The reason why jobs could no longer be enqueued or counted, if that has ended the scan."""
+        self.has_seen_calls = False
+        """Whether the worker called a dependency through a proxy while `prepare` gave it jobs."""
+        self._settings = plan.worker.settings
+        self._on_event = on_event
+        self._worker = Worker(command, jobs, self.tracer, self._settings.recovery_seconds, plan.start_timeout)
+        self._started_at = now()
+        self._plans: dict[Site, WorkerTrial | Gap] = {}
+        self._finished: list[_FinishedTrial] = []
+
+    async def prepare(self) -> None:
+        """Start the worker, measure it without faults, and plan the trials.
+
+        Raises:
+            ScanNotStarted: The worker exits, does not do its jobs, or repeats them although that is forbidden.
+            JobLedgerError, JobsRefused: The producer or the source of completions does not work.
+            UsageError: The settings name a trial that does not apply to this worker.
+        """
+        self._speed = await self._worker.start_and_measure()
+        if self._settings.forbids_duplicates:
+            self._worker.check_no_duplicates()
+        await self.tracer.refresh()
+        dependencies = self.dependencies()
+        calls = self.tracer.calls_since(0.0)
+        self.has_seen_calls = bool(calls)
+        schedule = plan_trials(dependencies, calls, self._settings)
+        if calls:
+            _check_selection(self._settings.selection, schedule)
+        self._plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
+        protocols = {dependency.name: dependency.protocol for dependency in dependencies}
+        self._runner = WorkerTrialRunner(
+            self._worker, self.tracer, self._speed, protocols, self._settings.recovery_seconds
+        )
+
+    async def learn(self) -> None:
+        self._on_event(WorkerMeasured(self.dependencies(), self._speed.jobs_per_second, self._speed.backlog))
+
+    def sites(self) -> Iterable[Site]:
+        return self._plans
+
+    def plan(self, check: JobCheck, site: Site) -> Iterable[WorkerTrial | Gap]:
+        return [self._plans[site]]
+
+    async def run(self, batch: Sequence[WorkerTrial]) -> Sequence[WorkerTrialResult]:
+        (trial,) = batch
+        first_number = self._worker.next_number
+        with self._counting_jobs():
+            if not await self._runner.prepare(trial):
+                await self._blame_previous_trial(first_number)
+                return ()
+            result = await self._runner.run(trial)
+            self._finished.append(_FinishedTrial(result, self._worker.numbers_from(first_number)))
+            if result.has_damage:
+                await self._replace_worker()
+        return self._results()[-1:]
+
+    async def look_for_late_damage(self, upcoming: Sequence[WorkerTrial]) -> None:
+        if not upcoming:
+            with self._counting_jobs():
+                await self._take_last_look()
+
+    def take_revisions(self) -> Sequence[WorkerTrialResult]:
+        """Return all results, since a job of any trial may have been done meanwhile."""
+        return self._results()
+
+    def judge(self, check: JobCheck, history: WorkerTrialResult) -> Judgment:
+        return check.judge(history, self._settings) if history.took_effect else history.gap
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        trials = self._results()
+        baseline_jobs = self._worker.ledger.summarize(now()).accepted - sum(trial.enqueued for trial in trials)
+        return replace(
+            result,
+            duration_seconds=now() - self._started_at,
+            stopped_by=result.stopped_by or inconclusive_reason(trials),
+            worker=ScannedWorker(
+                jobs_per_second=self._speed.jobs_per_second,
+                baseline_jobs=baseline_jobs,
+                forbids_duplicates=self._settings.forbids_duplicates,
+                trials=trials,
+            ),
+        )
+
+    @contextlib.contextmanager
+    def _counting_jobs(self) -> Iterator[None]:
+        """Stop the scan if jobs cannot be enqueued or counted within the block."""
+        try:
+            yield
+        except (JobLedgerError, JobsRefused) as error:
+            self.error = error
+            raise ScanStopped(Gap.CANNOT_COUNT_JOBS) from error
+
+    async def _replace_worker(self) -> None:
+        """Replace a worker that the latest trial has damaged, so that the next one inherits no dead thread or buffer.
+
+        The backlog of a stalled worker is a finding of its own only if the new worker does not do it either.
+        """
+        worker = self._worker
+        result, numbers = self._finished[-1]
+        await worker.replace()
+        if result.worker is WorkerState.STALLED:
+            await worker.wait_until(lambda: not worker.ledger.backlog(numbers))
+
+    async def _blame_previous_trial(self, first_number: int) -> None:
+        """Record that the worker has failed after it had seemed to recover. The jobs since then join that trial."""
+        worker = self._worker
+        await self.tracer.revert_all()
+        if not self._finished or self._finished[-1].result.has_damage:
+            raise ScanStopped(Gap.SERVICE_DOWN)  # This worker has never met a fault.
+        previous, numbers = self._finished[-1]
+        exit_code = worker.command.exit_code()
+        waited_seconds = self._settings.recovery_seconds
+        if exit_code is not None:
+            waited_seconds = (await self._runner.wait_for_recovery(first_number)).waited_seconds
+        numbers = worker.numbers_from(numbers.start)
+        summary = worker.ledger.summarize(now(), numbers)
+        result = replace(
+            previous,
+            enqueued=summary.accepted,
+            not_done=summary.not_done.count,
+            not_done_examples=summary.not_done.examples,
+            waited_seconds=waited_seconds,
+            worker=WorkerState.STALLED if exit_code is None else WorkerState.EXITED,
+            exit_code=exit_code,
+        )
+        self._finished[-1] = _FinishedTrial(result, numbers)
+        await self._replace_worker()
+
+    async def _take_last_look(self) -> None:
+        """Keep counting for a while. A job that was done but not acknowledged comes back only when its lease ends."""
+        worker = self._worker
+        end = now() + (self._settings.recovery_seconds if self._settings.forbids_duplicates else _LAST_LOOK_SECONDS)
+        while now() < end and worker.command.exit_code() is None:
+            await worker.poll()
+        if self._settings.forbids_duplicates:
+            worker.check_completions()
+        if worker.command.exit_code() is not None:
+            await self._blame_previous_trial(worker.next_number)
+
+    def _results(self) -> tuple[WorkerTrialResult, ...]:
+        """Return the results of the trials, with what has happened to their jobs since they ended."""
+        results = []
+        for index, (result, numbers) in enumerate(self._finished):
+            done_later = max(0, result.not_done - self._worker.ledger.backlog(numbers))
+            results.append(
+                replace(
+                    result,
+                    done_later=done_later,
+                    done_twice=self._count_duplicates(index),
+                    are_duplicates_counted=not self._worker.jobs.reader.has_gaps,
+                    queue_library=_queue_library(self._worker.command.arguments),
+                )
+            )
+        return tuple(results)
+
+    def _count_duplicates(self, trial_index: int) -> int:
+        """Count the repeated jobs of a trial, including the jobs that belong to no trial and that it may have hit."""
+        worker = self._worker
+        if worker.jobs.reader.has_gaps:
+            return 0
+        boundaries = [*(finished.numbers.start for finished in self._finished), worker.next_number]
+        if self._settings.forbids_duplicates:  # Then `prepare` has made sure that no job was repeated without a fault.
+            boundaries[0] = 1
+        numbers = range(boundaries[trial_index], boundaries[trial_index + 1])
+        return worker.ledger.summarize(now(), numbers).done_twice.count
+
+
+def _check_selection(selection: Sequence[str], schedule: WorkerSchedule) -> None:
+    """Raise `UsageError` for the name of a trial that does not exist. A kind of fault need not apply to each worker."""
+    for selector in selection:
+        if selector not in list(WorkerFault) and not any(trial.matches(selector) for trial in schedule.trials):
+            names = dict.fromkeys(trial.name for trial in (*schedule.trials, *schedule.unselected))
+            raise UsageError(f"this worker has no trial {selector!r}", hint=f"its trials are: {', '.join(names)}")
+
+
+def _queue_library(command: Sequence[str]) -> str:
+    words = map(os.path.basename, command)
+    return next((word for word in words if word in _QUEUE_LIBRARIES), "")

@@ -1,0 +1,265 @@
+"""The workload of a service that answers requests. A test command counts as a single, slow request."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+import msgspec
+
+from raftchaos.core.ports.scan import ScanSession
+from raftchaos.errors import FaultRefused, UsageError
+from raftchaos.scan.cases import Gap, ScanStopped, Site
+from raftchaos.scan.check import Check, Judgment, Plan
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import Occurrence
+from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.send import TrialRunner
+from raftchaos.scan.progress import LearningFinished, ScanEvent
+from raftchaos.scan.results import Dependency, LearnedCall, ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.tracer import Tracer, now
+from raftchaos.scan.workloads.base import Workload
+
+_MAX_ATTEMPTS: Final = 3
+"""How often a trial is run if its faults do not take effect, for example because a background call takes them."""
+_LATE_EXIT_SECONDS: Final = 1.5
+"""How long an exit is awaited after the service has seemed to recover."""
+_COLD_TRIALS_SECONDS: Final = 15.0
+"""The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
+_MAX_LISTED_CALLS: Final = 50
+_UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
+
+
+@dataclass(frozen=True)
+class Service:
+    """A service that is ready for a scan."""
+
+    requests: Sequence[ScanRequest]
+    target: Target | None = None
+    """Its process, if the scan has started it and may restart it."""
+    warm_up: WarmUp = field(default_factory=WarmUp)
+    skipped_requests: Sequence[SkippedRequest] = ()
+
+
+class RequestWorkload(Workload[Check, Trial, History]):
+    """The requests of a service. Each distinct call of each request is a site."""
+
+    def __init__(
+        self,
+        session: ScanSession,
+        service: Service,
+        settings: ScanSettings,
+        on_event: Callable[[ScanEvent], None] = lambda event: None,
+    ) -> None:
+        self.tracer = Tracer(session)
+        self._service = service
+        self._requests = {request.name: request for request in service.requests}
+        self._on_event = on_event
+        self._knowledge = Knowledge(settings)
+        self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
+        self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
+        self._schedule = Schedule(self._knowledge)
+        self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
+        """The sites whose calls are not known."""
+        self._cold_trial_seconds: defaultdict[str, float] = defaultdict(float)
+        self._last_history: History | None = None
+        self._revisions: list[History] = []
+
+    # ---- Planning
+
+    async def learn(self) -> None:
+        knowledge = self._knowledge
+        await learn(self._service.requests, self.tracer, knowledge, self._on_event, self._service.warm_up)
+        await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
+        if self.tracer.dropped_calls:
+            self._gaps[Site()] = Gap.TOO_MANY_CALLS
+        self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
+
+    def sites(self) -> Iterable[Site]:
+        working = {profile.name: profile for profile in self._knowledge.working_profiles}
+        calls = [Site(name, *key) for name, profile in working.items() for key in profile.all_calls]
+        unknown_requests = [Site(name) for name in self._requests if name not in working]
+        unused = sorted(self.tracer.clients.keys() - {site.dependency for site in calls}) if working else []
+        return [*calls, *unknown_requests, *(Site(dependency=name) for name in unused), *self._gaps]
+
+    def plan(self, check: Check, site: Site) -> Plan:
+        if not site.call:
+            return [self._why_without_calls(site)]
+        profile = self._knowledge.profiles[site.request]
+        key = (site.dependency, site.call)
+        profile = self._knowledge.representative(profile, profile.all_calls[key])
+        call = profile.all_calls[key]
+        gap = _UNREACHABLE_CALLS.get(call.occurrence)
+        return [gap if gap and isinstance(item, Trial) else item for item in check.plan(profile, call, self._knowledge)]
+
+    def _why_without_calls(self, site: Site) -> Gap:
+        if site in self._gaps:
+            return self._gaps[site]
+        if site.dependency:
+            return Gap.NO_CALLS
+        return Gap.REQUEST_FAILS if site.request in self._knowledge.profiles else Gap.CANCELED
+
+    def exploratory_trials(self) -> Iterable[Trial]:
+        return [
+            trial for profile in self._knowledge.working_profiles for trial in matrix.plan(profile, self._knowledge)
+        ]
+
+    def next_batch(self, pending: Sequence[Trial]) -> Sequence[Trial]:
+        return self._schedule.next_batch(pending)
+
+    def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
+        if has_similar_finding and trial.has_fault("blackhole"):
+            return Gap.SIMILAR_FINDING
+        is_time_up = self._cold_trial_seconds[trial.dependency] > _COLD_TRIALS_SECONDS
+        return Gap.COLD_CALL if trial.preparation is Preparation.RESTART and is_time_up else None
+
+    # ---- Running
+
+    async def run(self, batch: Sequence[Trial]) -> Sequence[History]:
+        dropped_calls = self.tracer.dropped_calls
+        with self._blaming_last_trial():
+            if batch[0].procedure is Procedure.HOLD:
+                histories = await self._hold(batch)
+            else:
+                histories = [await self._send(batch[0])]
+        histories = [
+            replace(history, has_all_calls=self.tracer.dropped_calls == dropped_calls) for history in histories
+        ]
+        for history in histories:
+            if history.took_effect:
+                self._knowledge.remember(history)
+        self._last_history = min(
+            histories, key=lambda history: history.recovery.is_complete, default=self._last_history
+        )
+        return histories
+
+    async def _hold(self, batch: Sequence[Trial]) -> list[History]:
+        try:
+            held_calls = await self._runner.run_overlapping(batch)
+        except (UsageError, FaultRefused):
+            if len(batch) == 1:
+                raise
+            await self.tracer.revert_all()
+            self._schedule.separate(batch)  # The refused trial raises the error again once it runs alone.
+            return []
+        self._schedule.separate([trial for trial in batch if trial in held_calls.disturbed])
+        return [held_calls.histories[trial.key] for trial in batch if trial.key in held_calls.histories]
+
+    async def _send(self, trial: Trial) -> History:
+        if trial.stage is Stage.OUTAGE and self._has_hung_in_outage(trial.dependency):
+            trial = replace(trial, needs_outcome=False)
+        started_at = now()
+        history = await self._runner.run(trial)
+        if trial.preparation is Preparation.RESTART:
+            self._cold_trial_seconds[trial.dependency] += now() - started_at
+        return history
+
+    def _has_hung_in_outage(self, dependency: str) -> bool:
+        outages = (past for past in self._knowledge.past.values() if past.trial.stage is Stage.OUTAGE)
+        return any(
+            past.trial.dependency == dependency and past.outcome.kind is OutcomeKind.NO_RESPONSE for past in outages
+        )
+
+    def attempts_allowed(self, trial: Trial) -> int:
+        return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE else 1
+
+    async def look_for_late_damage(self, upcoming: Sequence[Trial]) -> None:
+        """Send the requests of the next trials, and blame any damage on the last trial, which had seemed harmless."""
+        last = self._last_history
+        if last is None:
+            return
+        if not upcoming and self._health.can_restart:
+            await self.tracer.wait_until(lambda: self._health.exit_code() is not None, _LATE_EXIT_SECONDS)
+        damage = await self._health.find_damage(name for trial in upcoming or [last.trial] for name in trial.requests)
+        if damage is None:
+            return
+        name, recovery = damage
+        if recovery.exit_code is not None:
+            self._last_history = replace(last, recovery=replace(recovery, is_late=True))
+            self._revisions.append(self._last_history)
+        elif self._knowledge.profiles[name].may_use(last.trial.dependency):
+            # The request's own trials are in a better position to show this, if the service can be restarted for them.
+            self._last_history = replace(last, trial=replace(last.trial, request=name), recovery=recovery)
+
+    @contextlib.contextmanager
+    def _blaming_last_trial(self) -> Iterator[None]:
+        """If the service turns out to be down for good, have the trial that left it so judged once more."""
+        try:
+            yield
+        except ScanStopped:
+            if self._last_history is not None and not self._last_history.recovery.is_complete:
+                self._revisions.append(self._last_history)
+            raise
+
+    def take_revisions(self) -> Sequence[History]:
+        revisions = self._revisions
+        self._revisions = []
+        return revisions
+
+    # ---- Judging
+
+    def judge(self, check: Check, history: History) -> Judgment:
+        return check.judge(history, self._knowledge.profiles[history.trial.request], self._knowledge)
+
+    async def passes_control(self, history: History) -> bool:
+        with self._blaming_last_trial():
+            control = await self._runner.run(replace(history.trial, faults=()))
+        return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
+
+    async def repeat(self, history: History, grace_seconds: float) -> History:
+        if history.recovery.is_late:
+            grace_seconds = max(grace_seconds, _LATE_EXIT_SECONDS)
+        with self._blaming_last_trial():
+            for _ in range(_MAX_ATTEMPTS):
+                repetition = await self._runner.run(history.trial, grace_seconds)
+                if repetition.took_effect or not repetition.recovery.is_complete:
+                    break
+        return repetition
+
+    def kind_of(self, trial: Trial) -> Stage:
+        return trial.stage
+
+    def note_damage(self, history: History) -> None:
+        if not history.recovery.is_complete:
+            self._schedule.postpone_similar(history.trial)
+            if history.recovery.exit_code is None:
+                self._health.fatal_dependencies.add(history.trial.dependency)
+
+    # ---- The result
+
+    def dependencies(self) -> tuple[Dependency, ...]:
+        background_keys = sorted(self._knowledge.background.keys)
+        dependencies = []
+        for dependency in super().dependencies():
+            names = tuple(name for proxy, name in background_keys if proxy == dependency.name)
+            dependencies.append(msgspec.structs.replace(dependency, background_calls=names[:_MAX_LISTED_CALLS]))
+        return tuple(dependencies)
+
+    def complete(self, result: ScanResult) -> ScanResult:
+        return msgspec.structs.replace(result, requests=self._scanned_requests())
+
+    def _scanned_requests(self) -> tuple[ScannedRequest, ...]:
+        return tuple(
+            ScannedRequest(
+                profile.name,
+                profile.writes,
+                profile.outcome,
+                profile.seconds,
+                tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
+                matrix.needs(profile, sorted(self.tracer.clients), self._knowledge),
+                matrix.failing_combinations(profile, self._knowledge),
+            )
+            for profile in self._knowledge.profiles.values()
+        )

@@ -1,0 +1,496 @@
+"""The scan engine, against small services in this process whose dependencies are behind real proxies.
+
+Everything runs on one event loop in virtual time, so a busy machine cannot make a healthy call time out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import itertools
+import socket
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
+from raftchaos.core.ports.scan import ScanCommand, ScanSession
+from raftchaos.model.api.scan_report import Need
+from raftchaos.model.scan.trials import Trace, TrialFault
+from raftchaos.model.state.statuses import Verdict
+from raftchaos.model.validation.trial_faults import parse_trial_fault
+from raftchaos.network.http_client import http_session
+from raftchaos.proxy.runtime import data_plane, timers
+from raftchaos.proxy.runtime.data_plane import DataPlane
+from raftchaos.scan import engine, tracer
+from raftchaos.scan.cases import Gap, Site
+from raftchaos.scan.check import BaseCheck, Check, CheckError
+from raftchaos.scan.engine import Engine
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.procedures import health, in_flight, learn, send
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.progress import TrialStarted
+from raftchaos.scan.registry import load_check_file, select_checks
+from raftchaos.scan.replay import Replay
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.results import ScanResult
+from raftchaos.scan.settings import ScanSettings
+from raftchaos.scan.targets.base import Target
+from raftchaos.scan.tracer import Tracer
+from raftchaos.scan.workloads import requests
+from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.services.ok_service import ok_service
+from tests.support.virtual_time import VirtualClock
+
+RUN = "s/1/0/n1/1#0"
+SETTINGS = ScanSettings(timeout_seconds=1.0, recovery_seconds=2.0)
+CLIENT_TIMEOUT_SECONDS = 0.2
+
+
+class Dependencies:
+    """The HTTP dependencies "a" and "b" behind the proxies of a data plane, and a scan session on that data plane."""
+
+    def __init__(self, plane: DataPlane, client: aiohttp.ClientSession) -> None:
+        self._plane = plane
+        self._client = client
+        self._addresses: dict[str, str] = {}
+        self._sequence = itertools.count(1)
+        self.faults: Sequence[TrialFault] = ()
+
+    async def open(self, upstream: str) -> None:
+        for name in "ab":
+            listener = socket.create_server(("127.0.0.1", 0))
+            listener.setblocking(False)
+            self._addresses[name] = await self._plane.add_proxy(ProxySpec(name, "127.0.0.1:0", upstream), listener)
+            self._plane.inject(FaultSpec(f"{RUN}@{name}", "scan", name, {}, 1, self._plane.clock.boot() + 1000))
+        self._plane.exchange_scan(ScanCommand(RUN, self._plane.clock.boot(), True))
+
+    async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+        self.faults = tuple(replace(fault, parameters=encode_for_proxy(parse_trial_fault(fault))) for fault in faults)
+        command = ScanCommand(RUN, self._plane.clock.boot(), sequence=next(self._sequence), faults=self.faults)
+        return self._plane.exchange_scan(command).trace
+
+    async def call(self, name: str, timeout: float | None = CLIENT_TIMEOUT_SECONDS, query: str = "") -> bool:
+        """Call a dependency once, and return whether that succeeded."""
+        async with asyncio.TaskGroup() as tasks:
+            call = tasks.create_task(self._post(f"http://{self._addresses[name]}/items{query}"))
+            await asyncio.wait([call], timeout=timeout)
+            call.cancel()
+        return not call.cancelled() and call.result()
+
+    async def _post(self, url: str) -> bool:
+        with contextlib.suppress(aiohttp.ClientError):
+            async with self._client.post(url) as response:
+                return response.ok
+        return False
+
+
+@dataclass
+class Endpoint:
+    """A request whose handler returns a status."""
+
+    name: str
+    handler: Callable[[], Awaitable[int]]
+    writes: bool = False
+    is_concurrent: bool = True
+
+    async def prepare(self) -> None:
+        """Do nothing, because there is no login."""
+
+    async def send(self, timeout: float) -> Outcome:
+        try:
+            status = await asyncio.wait_for(self.handler(), timeout)
+        except TimeoutError:
+            return Outcome(OutcomeKind.NO_RESPONSE)
+        return Outcome(OutcomeKind.GOOD if status == 200 else OutcomeKind.BAD_STATUS, status)
+
+
+class FragileService:
+    """A service that exits when a call fails."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._exit_code: int | None = None
+
+    def exit_code(self) -> int | None:
+        return self._exit_code
+
+    async def restart(self) -> None:
+        self._exit_code = None
+
+    async def handle(self) -> int:
+        if self._exit_code is None and not await self._dependencies.call("a"):
+            self._exit_code = 1
+        return 200 if self._exit_code is None else 503
+
+
+@pytest.fixture
+async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
+    for module in (engine, health, in_flight, learn, requests, send, tracer):
+        monkeypatch.setattr(module, "now", virtual_clock.boot)
+    monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
+    plane = DataPlane(virtual_clock)
+    async with ok_service() as upstream, http_session() as client:
+        opened = Dependencies(plane, client)
+        await opened.open(upstream)
+        yield opened
+        await plane.stop()
+
+
+def engine_for(
+    session: ScanSession,
+    endpoints: Sequence[Endpoint],
+    target: Target | None = None,
+    settings: ScanSettings = SETTINGS,
+    checks: Sequence[BaseCheck] = (),
+    **options: Any,
+) -> Engine:
+    workload = RequestWorkload(session, Service(endpoints, target), settings)
+    return Engine(workload, checks or select_checks(Check).checks, settings.budget_seconds, **options)
+
+
+def passed(result: ScanResult) -> set[tuple[str, str, str]]:
+    return {(case.check, case.site.request, case.site.dependency) for case in result.passed}
+
+
+def fingerprints(result: ScanResult) -> set[str]:
+    return {finding.fingerprint for finding in result.findings}
+
+
+async def test_each_missing_timeout_is_blamed_on_its_own_dependency(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        await dependencies.call("a", timeout=None)
+        return 200 if await dependencies.call("b", timeout=None) else 503
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
+
+    assert fingerprints(result) == {"timeout:a", "timeout:b"}
+    assert [cell.need for cell in result.requests[0].needs] == [Need.OPTIONAL, Need.REQUIRED]
+    assert result.is_complete
+
+
+async def test_a_request_that_is_queued_behind_a_held_call_is_not_blamed(dependencies: Dependencies) -> None:
+    lock = asyncio.Lock()
+
+    async def careful() -> int:
+        await dependencies.call("a")
+        async with lock:
+            return 200
+
+    async def careless() -> int:
+        async with lock:
+            return 200 if await dependencies.call("b", timeout=None) else 503
+
+    endpoints = [Endpoint("GET /careful", careful), Endpoint("GET /careless", careless)]
+    result = await engine_for(dependencies, endpoints).run()
+
+    assert fingerprints(result) == {"timeout:b", "isolation:b"}
+    assert ("timeout", "GET /careful", "a") in passed(result)
+
+
+async def test_a_circuit_breaker_a_poller_and_a_coincidence_are_no_findings(
+    dependencies: Dependencies, virtual_clock: VirtualClock
+) -> None:
+    open_until = 0.0
+    failure_statuses = itertools.chain([401], itertools.repeat(503))
+
+    async def guarded() -> int:
+        nonlocal open_until
+        if virtual_clock.boot() < open_until:
+            return 503
+        if await dependencies.call("a", timeout=0.5):
+            return 200
+        status = next(failure_statuses)
+        if status == 401:
+            open_until = virtual_clock.boot() + 0.3
+        return status
+
+    async def poll() -> None:
+        while True:
+            await dependencies.call("a", query="?poll")
+            await asyncio.sleep(0.03)
+
+    async with asyncio.TaskGroup() as tasks:
+        poller = tasks.create_task(poll())
+        checks = select_checks(Check, skip=["duplicate_write"]).checks  # After a lost reply, any status is right.
+        result = await engine_for(dependencies, [Endpoint("GET /cart", guarded)], checks=checks).run()
+        poller.cancel()
+
+    assert result.findings == ()
+    assert [call.count for call in result.requests[0].calls] == [1]
+    not_tested = {(entry.check, entry.reason) for entry in result.not_tested}
+    assert ("wrong_status", Gap.NOT_REPRODUCED) in not_tested
+
+
+async def test_a_pause_of_the_machine_does_not_hide_a_poller(
+    dependencies: Dependencies, virtual_clock: VirtualClock
+) -> None:
+    last_send_at = virtual_clock.boot()
+
+    async def cart() -> int:
+        nonlocal last_send_at
+        last_send_at = virtual_clock.boot()
+        return 200
+
+    async def poll() -> None:
+        has_paused = False
+        while True:
+            await asyncio.sleep(0.02)
+            if not has_paused and virtual_clock.boot() - last_send_at > 0.13:  # Sends are never this far apart.
+                has_paused = True
+                virtual_clock.suspend(0.6)
+            await dependencies.call("a", query="?poll")
+
+    knowledge = Knowledge(SETTINGS)
+    async with asyncio.TaskGroup() as tasks:
+        poller = tasks.create_task(poll())
+        await learn.learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        poller.cancel()
+
+    assert len(knowledge.background.calls) > 15
+
+
+async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call_is_attributed(
+    dependencies: Dependencies,
+) -> None:
+    async def cart() -> int:
+        await dependencies.call("a")
+        await asyncio.sleep(0.07)  # Four sends of this duration cannot rule out a coincidence.
+        return 200
+
+    async def use_as_other_client() -> None:
+        while True:
+            await asyncio.sleep(0.13)
+            await cart()
+
+    knowledge = Knowledge(SETTINGS)
+    async with asyncio.TaskGroup() as tasks:
+        other_client = tasks.create_task(use_as_other_client())
+        await learn.learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        other_client.cancel()
+
+    assert knowledge.profiles["GET /cart"].dependencies == ("a",)
+
+
+async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:
+    connection = asyncio.Lock()
+
+    async def call_on_single_connection() -> bool:
+        async with connection:
+            return await dependencies.call("a", timeout=None)
+
+    async with asyncio.TaskGroup() as calls:
+
+        async def cart() -> int:
+            call = calls.create_task(call_on_single_connection())
+            await asyncio.wait([call], timeout=0.4)
+            return 200 if call.done() and call.result() else 503
+
+        settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
+        result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=settings).run()
+
+    assert fingerprints(result) == {"recovery:a:half_open"}
+
+
+async def test_a_pool_that_only_concurrent_requests_fill_is_found_to_keep_broken_connections(
+    dependencies: Dependencies,
+) -> None:
+    pool_size = 4
+    idle_connections: list[bool] = []  # Each entry says whether the connection still works.
+
+    async def cart() -> int:
+        if any(fault.type == "reset_peer" and not fault.parameters.get("call") for fault in dependencies.faults):
+            idle_connections[:] = [False] * len(idle_connections)
+        is_connected = idle_connections.pop() if idle_connections else True
+        if not is_connected or not await dependencies.call("a"):
+            return 503
+        if len(idle_connections) < pool_size:
+            idle_connections.append(True)
+        return 200
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
+
+    assert fingerprints(result) == {"recovery:a:later_requests_failed"}
+
+
+async def test_a_swallowed_error_whose_reproduction_misses_the_call_has_not_passed(dependencies: Dependencies) -> None:
+    has_swallowed = False
+
+    async def order() -> int:
+        nonlocal has_swallowed
+        selections = [fault.parameters.get("call") for fault in dependencies.faults if fault.type == "reset_peer"]
+        is_reset = any(selection and not selection.get("count") for selection in selections)
+        if is_reset and has_swallowed:
+            return 503
+        is_stored = await dependencies.call("a")
+        has_swallowed |= is_reset
+        return 200 if is_stored or is_reset else 503
+
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)]).run()
+
+    assert has_swallowed
+    assert result.findings == ()
+    assert ("swallowed_error", "POST /orders", "a") not in passed(result)
+
+
+async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
+    assert fingerprints(result) == {"recovery:a:exited"}
+    assert result.is_complete
+
+
+async def test_a_service_that_cannot_be_restarted_ends_the_scan(dependencies: Dependencies) -> None:
+    endpoint = Endpoint("GET /cart", FragileService(dependencies).handle)
+    result = await engine_for(dependencies, [endpoint], settings=ScanSettings(1.0, recovery_seconds=0.3)).run()
+    assert fingerprints(result) == {"recovery:a:never_recovered"}
+    assert result.stopped_by is Gap.SERVICE_DOWN
+    assert ("timeout", "GET /cart", "a") not in passed(result)
+
+
+async def test_a_canceled_scan_reverts_its_faults_and_lists_the_rest(dependencies: Dependencies) -> None:
+    has_begun_holding = False
+
+    def note_progress(event: object) -> None:
+        nonlocal has_begun_holding
+        has_begun_holding = isinstance(event, TrialStarted) and "timeout" in event.checks
+
+    async def cart() -> int:
+        if has_begun_holding and dependencies.faults:
+            scanner.cancel()
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    scanner = engine_for(dependencies, [Endpoint("GET /cart", cart)], on_event=note_progress)
+    result = await scanner.run()
+
+    assert result.stopped_by is Gap.CANCELED
+    assert dependencies.faults == ()
+    assert ("timeout", Gap.CANCELED) in {(entry.check, entry.reason) for entry in result.not_tested}
+
+
+async def test_an_outage_without_effect_passes_nothing(dependencies: Dependencies) -> None:
+    class BypassedProxies:
+        """A session whose faults never meet the service's traffic."""
+
+        async def exchange(self, faults: Sequence[TrialFault]) -> Trace:
+            return await dependencies.exchange(())
+
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    result = await engine_for(BypassedProxies(), [Endpoint("GET /cart", cart)]).run()
+
+    assert not result.passed
+    assert [cell.need for cell in result.requests[0].needs] == [Need.UNKNOWN]
+
+
+class CachingService:
+    """A service that asks "b" only once after each start, and has no timeout for that."""
+
+    def __init__(self, dependencies: Dependencies) -> None:
+        self._dependencies = dependencies
+        self._is_cached = False
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self._is_cached = False
+
+    async def handle(self) -> int:
+        self._is_cached = self._is_cached or await self._dependencies.call("b", timeout=None)
+        return 200 if self._is_cached and await self._dependencies.call("a") else 503
+
+
+async def test_a_call_that_only_a_cold_cache_makes_is_tested_after_a_restart(dependencies: Dependencies) -> None:
+    service = CachingService(dependencies)
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service).run()
+    assert fingerprints(result) == {"timeout:b"}
+
+
+async def test_a_dependency_in_use_that_gets_no_fault_prevents_a_pass(dependencies: Dependencies) -> None:
+    result = await engine_for(dependencies, [Endpoint("GET /cart", CachingService(dependencies).handle)]).run()
+    assert result.missed_dependencies == ("b",)
+    assert build_scan_report(result).verdict is Verdict.INCONCLUSIVE
+    sites = [
+        Site("GET /cart", "a", "POST /items"),
+        Site("GET /cart", "a", "connect"),
+        Site("GET /cart", "b", "POST /items"),
+    ]
+    combinations = [(check.name, site) for check in select_checks(Check).checks for site in sites]
+    assert Counter((case.check, case.site) for case in result.cases) == Counter(combinations)
+    assert Gap.NOT_PLANNED not in {case.reason for case in result.cases}
+
+
+async def test_a_call_that_only_a_fallback_makes_is_tested_and_replayed(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a") or await dependencies.call("b", timeout=None) else 503
+
+    endpoints = [Endpoint("GET /cart", cart)]
+    (finding,) = (await engine_for(dependencies, endpoints).run()).findings
+    replayed = await engine_for(dependencies, endpoints, replay=Replay.parse(finding.replay)).run()
+    assert fingerprints(replayed) == {finding.fingerprint} == {"timeout:b"}
+
+
+async def test_a_new_connection_without_a_timeout_is_found(dependencies: Dependencies) -> None:
+    is_connected = False
+
+    async def cart() -> int:
+        nonlocal is_connected
+        is_connected = await dependencies.call("a", timeout=CLIENT_TIMEOUT_SECONDS if is_connected else None)
+        return 200 if is_connected else 503
+
+    (finding,) = (await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()).findings
+    assert (finding.fingerprint, finding.calls) == ("timeout:a", ("connect",))
+
+
+async def test_a_slow_error_is_awaited_and_a_users_check_can_report_it(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        if await dependencies.call("a", timeout=None):
+            return 200
+        await asyncio.sleep(2)
+        return 503
+
+    example = load_check_file(Path(__file__).parents[3] / "examples/plugins/checks/slow_failure.py")
+    checks = select_checks(Check, [example], only=["timeout", "slow_failure"]).checks
+    result = await engine_for(
+        dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(3.0), checks=checks
+    ).run()
+    assert fingerprints(result) == {"timeout:a", "slow_failure:a"}
+    assert result.requests[0].needs[0].outcome.status == 503
+
+
+async def test_an_error_in_a_check_names_it(dependencies: Dependencies) -> None:
+    check = dataclasses.replace(select_checks(Check, only=["timeout"]).checks[0], name="mine", judge=lambda: None)
+    with pytest.raises(CheckError, match="mine"):
+        await engine_for(
+            dependencies, [Endpoint("GET /cart", CachingService(dependencies).handle)], checks=[check]
+        ).run()
+    assert dependencies.faults == ()
+
+
+@pytest.mark.parametrize(
+    ("later_dependency", "later_timeout", "verdict"),
+    [("a", None, Verdict.FAILED), ("a", CLIENT_TIMEOUT_SECONDS, Verdict.PASSED), ("b", None, Verdict.INCONCLUSIVE)],
+)
+async def test_a_replay_fails_until_the_finding_is_fixed(
+    dependencies: Dependencies, later_dependency: str, later_timeout: float | None, verdict: Verdict
+) -> None:
+    def cart(dependency: str, timeout: float | None) -> Endpoint:
+        async def handle() -> int:
+            return 200 if await dependencies.call(dependency, timeout) else 503
+
+        return Endpoint("GET /cart", handle)
+
+    (finding,) = (await engine_for(dependencies, [cart("a", None)]).run()).findings
+    replay = Replay.parse(finding.replay)
+    result = await engine_for(dependencies, [cart(later_dependency, later_timeout)], replay=replay).run()
+    assert (build_scan_report(result).verdict, result.trials) == (verdict, 1)
