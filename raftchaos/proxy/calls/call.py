@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.proxy.engine.commands import DOWNSTREAM
 from raftchaos.proxy.protocols.http1.parser import RequestHead
-
-if TYPE_CHECKING:
-    from raftchaos.proxy.engine.toxic import Toxic, TrafficFault
 
 _CONTENT_HASH_BYTES: Final = 16
 
@@ -28,6 +25,22 @@ class CallDescription(NamedTuple):
     """The head of an HTTP request, which the parameter `match` may refer to."""
     reply_direction: int | None = DOWNSTREAM
     """The direction of the reply, or None if there is none. It is UPSTREAM for a consumer's acknowledgment."""
+
+
+class CallFault(Protocol):
+    """A fault, as far as the calls that it selects or affects know it."""
+
+    trial_id: str
+
+
+class CallObserver(Protocol):
+    """A toxic that follows the calls that it has selected."""
+
+    def on_reply_complete(self, call: ActiveCall, now: float) -> None:
+        """Handle that the proxy has the whole reply."""
+
+    def on_call_end(self, call: ActiveCall) -> None:
+        """Handle that the client has the reply, or will never get it."""
 
 
 class ActiveCall:
@@ -74,9 +87,9 @@ class ActiveCall:
         """Whether the reply is an error."""
         self.status: int | None = None
         self.rows_changed: int | None = None
-        self.selected_by: list[TrafficFault] = []
+        self.selected_by: list[CallFault] = []
         """The faults whose parameter `call` selects this call."""
-        self.affected_by: list[TrafficFault] = []
+        self.affected_by: list[CallFault] = []
         """The faults that have acted on this call, with or without selecting it."""
-        self.toxics: dict[Toxic, Toxic] = {}
+        self.toxics: dict[CallObserver, Any] = {}
         """For each `CallToxic` that has selected this call, the toxic that acts on the bytes of the call."""

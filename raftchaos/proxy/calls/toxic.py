@@ -51,7 +51,7 @@ class CallToxic(Toxic):
             self._adopt_requests(toxic)
 
     def on_reply_complete(self, call: ActiveCall, now: float) -> None:
-        toxic = call.toxics[self]
+        toxic: Toxic = call.toxics[self]
         toxic.on_reply_complete(call, now)
         self._adopt_requests(toxic)
 
@@ -67,7 +67,7 @@ class CallToxic(Toxic):
     def shape_call(
         self, direction: int, call: ActiveCall, exchange: Exchange | None, at: float, data: bytes
     ) -> TimedChunks:
-        toxic = call.toxics.get(self)
+        toxic: Toxic | None = call.toxics.get(self)
         if toxic is None or not toxic.shapes(direction):
             return [(at, data)]
         chunks = toxic.shape(direction, exchange, at, data)

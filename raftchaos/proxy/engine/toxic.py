@@ -19,7 +19,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Final, NamedTuple, Self
+from typing import Any, ClassVar, Final, NamedTuple, Protocol, Self
 
 from msgspec import Struct, convert
 
@@ -41,9 +41,6 @@ from raftchaos.proxy.protocols.http1.rewrite import Edit
 from raftchaos.proxy.protocols.http2.stream import Http2Stream, StreamAction
 from raftchaos.proxy.protocols.websocket.codec import FrameSlice
 
-if TYPE_CHECKING:
-    from raftchaos.proxy.calls.tracker import CallTracker
-
 DIRECTIONS: Final = {"downstream": (DOWNSTREAM,), "upstream": (UPSTREAM,), "both": (UPSTREAM, DOWNSTREAM)}
 """The directions that each value of the parameter `direction` stands for."""
 
@@ -62,6 +59,16 @@ ShapeFunction = Callable[[int, Exchange | None, float, bytes], TimedChunks]
 """The signature of `Toxic.shape`."""
 
 
+class ConnectionCalls(Protocol):
+    """The part of a connection's `CallTracker` that faults use."""
+
+    current: list[ActiveCall | None]
+    """For each direction, the call to which the data that is emitted now belongs."""
+
+    def mark_affected(self, call: ActiveCall | None, toxic: Toxic) -> None:
+        """Record that a toxic has acted on a call."""
+
+
 class ClientInfo(NamedTuple):
     """The properties of a connection by which a fault selects it."""
 
@@ -73,7 +80,7 @@ class ClientInfo(NamedTuple):
     """The server name that the client sent in its TLS handshake (SNI)."""
     sampled: dict[TrafficFault, bool] | None = None
     """An output parameter: each fault with a `sample` records here whether this connection is in its sample."""
-    calls: CallTracker | None = None
+    calls: ConnectionCalls | None = None
     """The calls of the connection, or None if it has not been accepted yet."""
 
     @property
