@@ -23,12 +23,13 @@ from tests.applications.client import Client, UnexpectedResponse
 from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted, is_listening
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
-_PASSED_OR_FAILED = (0, 1)
+_PASSED = 0
+_FAILED = 1
 _SCAN_TIMEOUT_SECONDS = 900.0
 
 
 def scan(application: Application, processes: ProcessGroup, report_file: Path) -> str:
-    """Prepare an application's data, scan its pages, and return the output of the scan."""
+    """Prepare an application's data, scan its pages, replay each finding, and return the output of the scan."""
     server_ports = {name: dependencies.STARTERS[name](processes) for name in application.dependencies}
     deployment = Deployment(processes, application.install(), free_port(), server_ports)
     deployment.add_secret("password", PASSWORD)
@@ -60,13 +61,20 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
     environment = dict.fromkeys(folder_variables, str(processes.folder))
     processes.start("peer", [_RAFTCHAOS, "peer", "--config", "peer.yaml"], environment)
     processes.run([_RAFTCHAOS, "status", "--wait", "--peer", peer_address], environment)
-    options = ["--application", "application.yaml", "--peer", peer_address, "--report", report_file]
-    return processes.run(
-        [_RAFTCHAOS, "scan", *options, "--", *server.command],
-        environment | dict(server.environment),
-        timeout=_SCAN_TIMEOUT_SECONDS,
-        exit_codes=_PASSED_OR_FAILED,
-    )
+
+    def run_scan(option: str, exit_codes: tuple[int, ...]) -> str:
+        options = ["--application", "application.yaml", "--peer", peer_address, option]
+        return processes.run(
+            [_RAFTCHAOS, "scan", *options, "--", *server.command],
+            environment | dict(server.environment),
+            timeout=_SCAN_TIMEOUT_SECONDS,
+            exit_codes=exit_codes,
+        )
+
+    output = run_scan(f"--report={report_file}", (_PASSED, _FAILED))
+    for finding in json.loads(report_file.read_text())["findings"]:
+        run_scan(f"--replay={finding['replay']}", (_FAILED,))
+    return output
 
 
 def main() -> int:
