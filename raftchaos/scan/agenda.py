@@ -72,7 +72,7 @@ class Agenda:
 class ReplayAgenda(Agenda):
     """Hands out the trial of one finding.
 
-    Some trials are planned only after others, and a fix may make a trial unnecessary. While no check plans the wanted
+    Some trials are planned only after others, and a fix may make a trial unnecessary. While no check plans the replayed
     trial, the trials that could lead to it therefore run, and the check's present plan for its site decides.
     """
 
@@ -90,15 +90,19 @@ class ReplayAgenda(Agenda):
             trial for trial in self._workload.exploratory_trials() if replay.selects_request(trial.site.request)
         ]
         nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
-        own_plans = {site: self._ask(self._check, site) for site in sites}
-        wanted = next(filter(replay.selects_trial, [*nearby, *exploratory]), None)
-        if wanted is not None:
-            self._open_case(self._check, wanted.site, [wanted])
+        replayed = next(filter(replay.selects_trial, [*nearby, *exploratory]), None)
+        if replayed is not None:
+            if self._check.compares_trials:
+                self._add(_trials_among(item for site in sites for item in self._ask(self._check, site)))
+            self._open_case(self._check, replayed.site, [replayed])
             return
-        for site, items in own_plans.items():
-            self._open_case(self._check, site, items)
-        if not sites or any(map(_trials_among, own_plans.values())):
-            self._add([*nearby, *exploratory])
+        if sites:
+            # There are several if the trial affects a whole dependency. Such a trial belongs to the first call.
+            own_plan = self._ask(self._check, sites[0])
+            self._open_case(self._check, sites[0], own_plan)
+            if not _trials_among(own_plan):
+                return
+        self._add([*nearby, *exploratory])
 
     def judges_of(self, trial: AnyTrial) -> Sequence[BaseCheck]:
         return [self._check] if self.planners_of(trial) else []

@@ -62,6 +62,8 @@ class BaseCheck:
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
     compares_requests: bool = False
     """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
+    compares_trials: bool = False
+    """Whether the check looks at its earlier trials of the same call, so that a replay must run them too."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -1,4 +1,4 @@
-"""What a scan must know about each protocol. The advice for client libraries is in `report.libraries`."""
+"""The properties of each protocol that a scan uses. The advice for client libraries is in `report.libraries`."""
 
 from __future__ import annotations
 

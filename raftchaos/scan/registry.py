@@ -53,7 +53,8 @@ def select_checks(
             checks[check.name] = check
     for name in (*only, *skip):
         if name not in checks and name not in skipped:
-            raise UsageError(f"this scan has no check {name!r}", hint=f"its checks are: {', '.join(checks)}")
+            listing = "".join(f"\n  {check.name}: {check.summary}" for check in checks.values())
+            raise UsageError(f"this scan has no check {name!r}", hint=f"its checks are:{listing}")
     skipped.update(name for name in checks if name in skip or (only and name not in only))
     selected = tuple(check for check in checks.values() if check.name not in skipped)
     if not selected:

@@ -21,6 +21,7 @@ from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
+from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import paragraph, precise_duration, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
@@ -39,7 +40,7 @@ _CONNECTIONS_PER_CALL: Final = 2
 
 
 class RapidRetries(Evidence, frozen=True, tag="rapid_retries"):
-    """One request tried a failing call many times without a pause."""
+    """A single request tried a failing call many times without a pause."""
 
     attempts: Count
     duration_seconds: Finite
@@ -56,7 +57,9 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     if not faults.is_affordable(profile, call):
         yield Gap.NOT_SAMPLED
         return
-    yield from faults.lasting_failures(profile, call)
+    failures = faults.lasting_failures(profile, call)
+    # Logging in again looks like a pause on a busy machine, so the finding from an error reply replays more reliably.
+    yield from reversed(failures) if traits_of(call.protocol).is_database else failures
     is_aws = knowledge.client_libraries.get(call.dependency, "").lower().startswith(_AWS_LIBRARY_PREFIXES)
     if call.protocol is CallProtocol.HTTP and call.is_regular and not is_aws:
         parameters = {"statusCode": 429, "headers": {"Retry-After": str(_RETRY_AFTER_SECONDS)}}

@@ -152,4 +152,5 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     compares_requests=True,
+    compares_trials=True,
 )

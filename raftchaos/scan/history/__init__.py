@@ -1,4 +1,4 @@
-"""What happened in a trial, as data for checks to judge.
+"""The events of a trial, as data for checks to judge.
 
 - `requests` has the history of a request, and `outcomes` the ways in which one ends.
 - `writes` derives from the calls of a history which writes took effect.

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.model.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
 _QUERY_WORDS: Final = frozenset(
@@ -100,7 +100,7 @@ def commit_points(profile: RequestProfile, call: DistinctCall) -> list[CommitPoi
     if call.kind is CallKind.UNKNOWN and (gap := traits_of(call.protocol).unreadable):
         return gap
     if not call.is_regular:
-        return Gap.UNATTRIBUTED_CALL if call.occurrence is Occurrence.UNCERTAIN else Gap.COLD_CALL
+        return Gap.COLD_CALL
     points = []
     for final_call, writes in transactions(profile.last_calls):
         if writes and call.key in map(call_key, (final_call, *writes)):

@@ -1,4 +1,4 @@
-"""What a scan knows, and the trials that follow from it. Nothing here performs I/O.
+"""The knowledge of a scan, and the trials that follow from it. Nothing here performs I/O.
 
 - `learning` attributes calls to requests, and `knowledge` is everything that a check may look at.
 - `trials` defines a trial, `faults` builds those that checks choose from, and `schedule` puts them in order.

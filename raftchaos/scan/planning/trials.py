@@ -40,7 +40,7 @@ class Procedure(Enum):
 
 
 class Preparation(Enum):
-    """What brings about a call that the request does not make every time."""
+    """The step that brings about a call that the request does not make every time."""
 
     NONE = auto()
     RECONNECT = auto()

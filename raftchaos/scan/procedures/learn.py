@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from raftchaos.model.calls import CallKind
+from raftchaos.model.calls import Call, CallKind
 from raftchaos.scan.planning.irregular_calls import with_cold_start, with_irregular_calls
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import (
+    SETUP_KINDS,
     Background,
     Occurrence,
     RequestTraits,
     Sample,
+    calls_in_flight,
     has_enough_samples,
     learn_profile,
     needs_another_send,
@@ -76,6 +78,10 @@ async def learn(
     """Add the background traffic and the profile of each request to `knowledge`."""
     await tracer.refresh()
     early_calls = tracer.calls_since(0.0)
+    first_calls = {
+        name: [call for call in early_calls if start <= call.started_at <= end]
+        for name, (start, end) in warm_up.first_sends.items()
+    }
     samples_by_traits: dict[RequestTraits, list[Sample]] = {}
     for request in requests:
         on_event(LearningStarted(request.name))
@@ -97,6 +103,8 @@ async def learn(
         default=0.0,
     )
     idle_seconds = min(max(_IDLE_SECONDS, _IDLE_FACTOR * longest_send), _MAX_IDLE_SECONDS)
+    if _has_sporadic_dependency(samples_by_traits.values(), first_calls.values()):
+        idle_seconds = _MAX_IDLE_SECONDS
     knowledge.background = await _watch_idle_service(tracer, idle_seconds)
     knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
     timeout = knowledge.settings.timeout_seconds
@@ -105,13 +113,9 @@ async def learn(
     for request, (traits, samples) in zip(requests, samples_by_traits.items(), strict=True):
         while needs_another_send(traits, samples, knowledge.background):
             samples.append(await _sample(request, timeout, _MAX_JITTER_AMONG_TRAFFIC_SECONDS, tracer))
-        first_send = warm_up.first_sends.get(traits.name)
-        first_calls = [
-            call for call in early_calls if first_send and first_send.start <= call.started_at <= first_send.end
-        ]
         profile = learn_profile(traits, samples, knowledge.background)
         knowledge.profiles[traits.name] = with_irregular_calls(
-            profile, samples, first_calls, handshakes, knowledge.background
+            profile, samples, first_calls.get(traits.name, ()), handshakes, knowledge.background
         )
 
 
@@ -139,6 +143,19 @@ async def learn_cold_start(
         sample = await _sample(requests[profile.name], knowledge.settings.timeout_seconds, 0.0, tracer)
         knowledge.profiles[profile.name] = with_cold_start(profile, startup_calls, sample)
     await health.wait_for_start(profile.name for profile in profiles)
+
+
+def _has_sporadic_dependency(
+    samples_per_request: Iterable[Sequence[Sample]], first_calls: Iterable[Sequence[Call]]
+) -> bool:
+    """Return whether only some sends called a dependency. Only a long watch tells a slow poller from a cold cache."""
+    called = {call.proxy for calls in first_calls for call in calls if call.kind not in SETUP_KINDS}
+    always_called: set[str] = set()
+    for samples in samples_per_request:
+        called_per_send = [{call.proxy for call in calls_in_flight(sample)} for sample in samples]
+        called.update(*called_per_send)
+        always_called |= set.intersection(*called_per_send)
+    return bool(called - always_called)
 
 
 async def _sample(request: ScanRequest, timeout: float, max_jitter_seconds: float, tracer: Tracer) -> Sample:

@@ -12,7 +12,7 @@ import msgspec
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.scan.cases import Gap, ScanStopped, Site
+from raftchaos.scan.cases import Gap, NotApplicable, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -102,7 +102,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         profile = self._knowledge.representative(profile, profile.all_calls[key])
         call = profile.all_calls[key]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
-        return [gap if gap and isinstance(item, Trial) else item for item in check.plan(profile, call, self._knowledge)]
+        items = check.plan(profile, call, self._knowledge)
+        return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 
     def _why_without_calls(self, site: Site) -> Gap:
         if site in self._gaps:

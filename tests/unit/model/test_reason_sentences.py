@@ -385,7 +385,7 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     (execution.BreakingPoint("slow", "latencyMs", breaks=50), "slow: already breaks at latencyMs 50"),
     (execution.BreakingPoint("slow", "latencyMs", unclear=50), "slow: nothing is known; at 50 the result is unclear"),
     (scan.ScanFoundWeaknesses(2, 1), "the scan has 2 new findings, and 1 accepted one"),
-    (scan.ScanPassed(9, 1, 2), "the service passed 9 checks, with 1 accepted finding; the scan did not reach 2 parts"),
+    (scan.ScanPassed(9, 1, 2), "the service passed 9 cases, with 1 accepted finding; the scan did not test 2 cases"),
     (scan.ScanIncomplete(), "the scan could not try all faults"),
     (scan.ScanTestedNothing(), "the scan could not complete any check"),
     (scan.ScanInterrupted("peerRestarted"), "the scan was interrupted: peerRestarted"),

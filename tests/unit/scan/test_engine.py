@@ -296,8 +296,13 @@ async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(depe
 
         settings = ScanSettings(timeout_seconds=2.0, recovery_seconds=0.6)
         result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=settings).run()
+        replay = Replay.parse(result.findings[0].replay)
+        checks = select_checks(Check, only=["recovery"]).checks
+        replayed = await engine_for(
+            dependencies, [Endpoint("GET /cart", cart)], settings=settings, checks=checks, replay=replay
+        ).run()
 
-    assert fingerprints(result) == {"recovery:a:half_open"}
+    assert fingerprints(result) == fingerprints(replayed) == {"recovery:a:half_open"}
 
 
 async def test_a_pool_that_only_concurrent_requests_fill_is_found_to_keep_broken_connections(
@@ -494,3 +499,26 @@ async def test_a_replay_fails_until_the_finding_is_fixed(
     replay = Replay.parse(finding.replay)
     result = await engine_for(dependencies, [cart(later_dependency, later_timeout)], replay=replay).run()
     assert (build_scan_report(result).verdict, result.trials) == (verdict, 1)
+
+
+async def test_a_slow_poller_that_coincides_with_a_send_does_not_prevent_a_pass(dependencies: Dependencies) -> None:
+    was_sent = asyncio.Event()
+
+    async def cart() -> int:
+        was_sent.set()
+        await asyncio.sleep(0.05)
+        return 200 if await dependencies.call("a") else 503
+
+    async def poll() -> None:
+        await was_sent.wait()
+        while True:
+            await dependencies.call("b")
+            await asyncio.sleep(4)
+
+    async with asyncio.TaskGroup() as tasks:
+        poller = tasks.create_task(poll())
+        result = await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()
+        poller.cancel()
+
+    assert build_scan_report(result).verdict is Verdict.PASSED
+    assert {case.reason for case in result.cases if case.site.dependency == "b"} == {Gap.NO_CALLS}

@@ -103,7 +103,7 @@ def test_checks_share_a_trial():
 def test_a_command_gets_its_slowest_trial_last():
     batches = batches_of(profile("pytest", [call("postgresql", "INSERT orders")]))
     fault_types = [trial.faults[0].type for (trial,) in batches]
-    assert fault_types == ["lose_reply", "reset_peer", "reset_peer", "postgresql_error", "blackhole"]
+    assert fault_types == ["lose_reply", "reset_peer", "postgresql_error", "reset_peer", "blackhole"]
 
 
 @pytest.mark.parametrize(
