@@ -31,7 +31,7 @@ help:
 	@echo "make applications check verdicts on six third-party applications: WORDS=gitea JOBS=2 BUSY=8 (about ten minutes)"
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
-	@echo "make scans        scan three sample shops with planted weaknesses once, and their repaired versions ten times each"
+	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"

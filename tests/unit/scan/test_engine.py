@@ -36,7 +36,7 @@ from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import health, in_flight, learn, send
-from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.progress import TrialStarted
 from raftchaos.scan.registry import load_check_file, select_checks
 from raftchaos.scan.replay import Replay
@@ -416,8 +416,12 @@ class CachingService:
 
 
 async def test_a_call_that_only_a_cold_cache_makes_is_tested_after_a_restart(dependencies: Dependencies) -> None:
-    service = CachingService(dependencies)
-    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service).run()
+    target = CachingService(dependencies)
+    sent_at = tracer.now()
+    await target.handle()  # Waiting for the service to be ready fills its cache before the engine starts.
+    warm_up = WarmUp(first_sends={"GET /cart": Period(sent_at, tracer.now())})
+    workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", target.handle)], target, warm_up), SETTINGS)
+    result = await Engine(workload, select_checks(Check).checks, SETTINGS.budget_seconds).run()
     assert fingerprints(result) == {"timeout:b"}
 
 

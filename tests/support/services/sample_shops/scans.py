@@ -22,6 +22,7 @@ _MAX_SCAN_SECONDS = 240  # This is below the limit of a test, so that a failure 
 _STOP_SECONDS = 20
 _EXIT_PASSED = 0
 _EXIT_FINDINGS = 1
+_EXIT_INCONCLUSIVE = 4
 _REQUEST_NOT_SCANNED = (Gap.REQUEST_FAILS, Gap.SERVICE_DOWN)
 
 
@@ -57,10 +58,15 @@ def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None =
     finally:
         process.send_signal(signal.SIGTERM)
         process.wait(_STOP_SECONDS)
-    assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS), f"exit code {exit_code}\n{log_file.read_text()}"
+    assert exit_code in (_EXIT_PASSED, _EXIT_FINDINGS, _EXIT_INCONCLUSIVE), (
+        f"exit code {exit_code}\n{log_file.read_text()}"
+    )
     assert report_file.stat().st_size, log_file.read_text()
     result = msgspec.json.decode(report_file.read_bytes(), type=ReportWithResult).result
-    assert result.is_complete, result.stopped_by
+    if result.stopped_by is Gap.CALL_GONE:  # A repair may replace the call of a replayed finding.
+        assert exit_code == _EXIT_INCONCLUSIVE
+        return result
+    assert result.is_complete, (result.stopped_by, result.missed_dependencies, log_file.read_text())
     assert exit_code == (_EXIT_FINDINGS if result.findings else _EXIT_PASSED)
     return result
 
@@ -68,7 +74,7 @@ def run_scan(peer: PeerProcess, *arguments: str, timeout_seconds: float | None =
 def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool, replays: bool = False) -> ScanResult:
     """Scan all requests of a shop, with its own dependencies and peer. The scan starts the shop.
 
-    With `replays`, also assert that the replay of each finding reports it again.
+    With `replays`, also assert that the replay of each finding reports it again, but not in the repaired shop.
     """
     with running_dependencies(folder) as ports, running_peer(folder) as peer:
 
@@ -80,6 +86,7 @@ def scan_shop(folder: Path, shop: SampleShop, *, repaired: bool, replays: bool =
         for finding in result.findings if replays else ():
             replayed = scan(f"--replay={finding.replay}", repaired=repaired)
             assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint], f"not replayed: {finding}"
+            assert not scan(f"--replay={finding.replay}", repaired=True).findings, f"not repaired: {finding}"
         return result
 
 
