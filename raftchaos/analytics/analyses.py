@@ -9,18 +9,21 @@ import math
 from collections.abc import Sequence
 from typing import Final
 
+import numpy as np
 from msgspec.structs import replace
 
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
-from raftchaos.analytics.series import Series
-from raftchaos.model.api.analytics import Decomposition, Forecast
+from raftchaos.analytics.series import Floats, Series
+from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint
 from raftchaos.model.recorded_metrics import unit_of, value_bounds
 
 MIN_FORECAST_READINGS: Final = 30
 MIN_FORECAST_STEP: Final = 10
 """The shortest step that is chosen for a forecast, in seconds. The first forecast therefore needs five minutes."""
+_PERCENT_RESOLUTION: Final = 0.1  # The usage of a resource is rounded to this many percentage points.
+_LATENCY_RESOLUTION: Final = 0.02  # Adjacent buckets of a latency histogram differ by this fraction.
 
 
 def forecast_metric(
@@ -38,7 +41,8 @@ def forecast_metric(
     horizon = skipped_steps + math.ceil(seconds / series.step)
     model = fit_model(series, horizon, requested_periods(series, periods))
     forecast = to_forecast(metric, model, model.predict(horizon), value_bounds(metric))
-    return replace(forecast, expected=forecast.expected[skipped_steps:], unit=unit_of(metric))
+    points = tuple(_widened_to_resolution(metric, point) for point in forecast.expected[skipped_steps:])
+    return replace(forecast, expected=points, unit=unit_of(metric))
 
 
 def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence[float] = ()) -> Decomposition:
@@ -60,3 +64,22 @@ def decompose_metric(metric: str, series: Series, raw: Series, periods: Sequence
         remainder=Series(observed.times, remainder, observed.step).optional_values(),
         unit=unit_of(metric),
     )
+
+
+def seasonal_at(decomposition: Decomposition, times: Floats) -> Floats:
+    """Return the sum of the seasons at past or future `times`, by repeating the median cycle of each."""
+    positions = np.round((times - decomposition.start) / decomposition.step_seconds).astype(int)
+    total = np.zeros(len(times))
+    for season in decomposition.seasons:
+        period = round(season.period_seconds / decomposition.step_seconds)
+        total += [np.median(season.values[position % period :: period]) for position in positions]
+    return total
+
+
+def _widened_to_resolution(metric: str, point: ForecastPoint) -> ForecastPoint:
+    """Let the 95 % interval include the adjacent values, since rounding can make a changing metric look constant."""
+    resolution = {"%": _PERCENT_RESOLUTION, "ms": _LATENCY_RESOLUTION * point.value}.get(unit_of(metric), 0.0)
+    low, high = np.clip(
+        [point.value - 1.5 * resolution, point.value + 1.5 * resolution], *value_bounds(metric)
+    ).tolist()
+    return replace(point, low95=min(point.low95, low), high95=max(point.high95, high))

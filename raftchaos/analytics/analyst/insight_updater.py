@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 from raftchaos.analytics.analyst.statistics_process import StatisticsProcess
 from raftchaos.analytics.engine import AdvancedAnalyticsEngine
 from raftchaos.analytics.insights.assessment import Assessment, assess_all
+from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import AnalystUnavailable, RaftchaosError
 
 log = logging.getLogger("raftchaos.analytics")
@@ -37,6 +38,8 @@ class InsightUpdater:
         self._running: _Update | None = None
         self._started_at = -math.inf
         self._checked_at = -math.inf
+        self.components: dict[str, LatestComponents] = {}
+        """The components of each metric's latest reading, renewed often enough to show a season of minutes."""
         self.insight_count = 0
         """The number of insights made so far."""
         self.failure_counts: Counter[str] = Counter()
@@ -50,6 +53,7 @@ class InsightUpdater:
         elif now - self._checked_at >= _CHECK_INTERVAL_SECONDS:
             self._checked_at = now
             self._start_if_needed(now)
+            self.components = self._tracker.latest_components(self._engine.analytics)
 
     def close(self) -> None:
         """Abandon the running update, if any."""
@@ -93,5 +97,6 @@ class InsightUpdater:
             if isinstance(result, RaftchaosError):
                 log.warning("could not forecast %s: %s", metric, result)
         self._tracker.update(results)
+        self.components = self._tracker.latest_components(self._engine.analytics)
         self.insight_count += len(self._tracker.current)
         self.failure_counts.update(map(str, self._tracker.missing.values()))

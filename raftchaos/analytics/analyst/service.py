@@ -221,7 +221,7 @@ class AnalystService:
             else math.nan,
             due_insights={insight.metric: insight for insight in reversed(tracker.past)},
             insights=tuple(tracker.current),
-            components=tracker.components,
+            components=self._insight_updater.components,
             forecast_failures=dict(self._insight_updater.failure_counts),
             dropped_events=self._analytics.dropped,
             detection_delays=self._detection_delays.pack(),

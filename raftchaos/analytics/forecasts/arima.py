@@ -113,15 +113,6 @@ class Arima:
         drift = baseline[1] - baseline[0] + self.sigma * filtered.filtered_state[-1, -1]
         return bool(abs(drift) > _MIN_DRIFT_ERRORS * self.sigma * np.sqrt(filtered.filtered_state_cov[-1, -1, -1]))
 
-    def impulse_response(self, horizon: int) -> Floats:
-        """Return the effect of a unit innovation on the next `horizon` readings (the ψ weights), starting with 1."""
-        from statsmodels.tsa.arima_process import arma2ma
-
-        response = arma2ma(np.r_[1, -self.ar], np.r_[1, self.ma], lags=horizon)
-        for _ in range(self.order.d):
-            response = np.cumsum(response)
-        return np.asarray(response, dtype=np.float64)
-
     def _filter(self, values: Floats, horizon: int) -> tuple[Floats, Any]:
         """Run the Kalman filter up to the horizon. Return the baseline, and the results in units of `sigma` from it."""
         values = np.r_[values, np.full(horizon, np.nan)]

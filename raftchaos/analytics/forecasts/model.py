@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 
@@ -38,17 +38,6 @@ MAX_HISTORY: Final = 20_160  # steps: two weeks of minutes, which keeps a fit wi
 _MIN_SEASONAL_STRENGTH: Final = 0.4  # a weaker season is mostly noise, which a forecast would repeat
 _LOG_SCALE_MARGIN: Final = 4.0  # in AICc; logarithms turn a drift into exponential growth, which needs clear evidence
 _MAX_EXPONENT: Final = 700.0  # exp() of this is still a finite float
-_SIMULATED_PATHS: Final = 2_000  # this many paths estimate a probability to about ±1 %
-_SIMULATION_LEVEL: Final = 0.8  # simulated errors get the calibration factor of the 80 % prediction interval
-_EXACT_SCORE: Final = 1e-3  # a forecast with a smaller score counts as exactly right
-
-
-class Crossing(NamedTuple):
-    """The risk that a series exceeds a limit within the horizon."""
-
-    probability: float
-    at: float | None
-    """The median time of the first reading above the limit, in seconds since the epoch; None if there is no risk."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -63,8 +52,6 @@ class Prediction:
     deviation: Floats
     """The standard deviation, on the same scale as `location` and before calibration by `scores`."""
     log_scale: bool
-    impulse_response: Floats
-    """The effect of a unit innovation (a random shock) on the current and each following step."""
     scores: Floats
     """The errors of past forecasts, in standard deviations; see `backtest`."""
 
@@ -77,28 +64,6 @@ class Prediction:
         """Return the lower and upper bounds that contain each reading with probability `level` (0 to 1)."""
         margin = interval_multiplier(self.scores, level) * self.deviation
         return self._in_original_unit(self.location - margin), self._in_original_unit(self.location + margin)
-
-    def crossing(self, limit: float) -> Crossing:
-        """Estimate the risk that any reading exceeds `limit`, by simulating paths of the model with a fixed seed.
-
-        If x % of past forecasts were exactly right, then x % of the paths get no noise at all. Without this rule, a
-        metric that is 0 except for one outage would seem likely to rise at any moment.
-        """
-        from scipy.signal import lfilter
-
-        innovations = np.random.default_rng(0).standard_normal((_SIMULATED_PATHS, len(self.times)))
-        errors = lfilter(self.impulse_response, [1.0], innovations, axis=1)
-        errors *= self.deviation / np.sqrt(np.cumsum(self.impulse_response**2))
-        uncalibrated_multiplier = interval_multiplier(np.zeros(0), _SIMULATION_LEVEL)
-        errors *= interval_multiplier(self.scores, _SIMULATION_LEVEL) / uncalibrated_multiplier
-        if len(self.scores):
-            errors[: int(_SIMULATED_PATHS * np.mean(self.scores < _EXACT_SCORE))] = 0
-        is_above_limit = self._in_original_unit(self.location + errors) > limit
-        path_crosses = is_above_limit.any(axis=1)
-        if not path_crosses.any():
-            return Crossing(0.0, None)
-        first_steps = np.sort(is_above_limit[path_crosses].argmax(axis=1))
-        return Crossing(float(path_crosses.mean()), float(self.times[first_steps[(len(first_steps) - 1) // 2]]))
 
     def _in_original_unit(self, values: Floats) -> Floats:
         if self.log_scale:
@@ -138,7 +103,6 @@ class ForecastModel:
             location=mean + extend_seasons(self.seasonal, horizon),
             deviation=deviation * self._small_sample_factor(),
             log_scale=self.log_scale,
-            impulse_response=self.arima.impulse_response(horizon),
             scores=self.scores,
         )
 

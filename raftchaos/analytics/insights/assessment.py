@@ -19,7 +19,6 @@ from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.recent_trend import extrapolate_recent_trend
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.series import Series
-from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import UsageError
 from raftchaos.model.api.analytics import (
     Crossing,
@@ -35,7 +34,7 @@ from raftchaos.model.recorded_metrics import value_bounds
 HORIZON_SECONDS: Final = 1800
 """An insight looks this far ahead, but no further than its history reaches back."""
 _WARNING_PROBABILITY: Final = 0.8
-_WATCH_PROBABILITY: Final = 0.25
+_WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
 _MIN_USED_HEADROOM: Final = 0.3
 """A rise causes a warning only once it has come this far from the usual range toward the limit."""
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated every few minutes.
@@ -46,11 +45,10 @@ _Z_80: Final = NormalDist().inv_cdf(0.9)  # The half-width of an 80 % interval, 
 
 @dataclass(frozen=True)
 class Subject:
-    """A metric to assess at the time `now`, with its fault-free `series` and the `raw` values of the same steps."""
+    """A metric to assess at the time `now`, with its fault-free `series`."""
 
     metric: str
     series: Series
-    raw: Series
     baseline: Baseline
     endpoints: tuple[str, ...]
     now: float
@@ -61,7 +59,7 @@ class Assessment:
     """The results for one metric."""
 
     insight: Insight
-    components: LatestComponents
+    decomposition: Decomposition
 
 
 def assess_all(subjects: Sequence[Subject]) -> dict[str, Assessment | UsageError]:
@@ -83,15 +81,13 @@ def assess(subject: Subject) -> Assessment:
     """
     series = subject.series
     forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
-    decomposition = decompose_metric(subject.metric, series, subject.raw)
+    decomposition = decompose_metric(subject.metric, series, series)
     forecasts = [forecast]
     if continued := extrapolate_recent_trend(series, decomposition, forecast.expected, value_bounds(subject.metric)):
         forecasts.append(replace(forecast, expected=continued))
     candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
     insight = min(candidates, key=urgency_rank)
-    return Assessment(
-        replace(insight, recommendation=wording.recommendation(insight)), _latest_components(subject, decomposition)
-    )
+    return Assessment(replace(insight, recommendation=wording.recommendation(insight)), decomposition)
 
 
 def urgency_rank(insight: Insight) -> int:
@@ -190,10 +186,3 @@ def _crossing(points: Sequence[ForecastPoint], limit: Limit) -> Crossing | None:
     earliest = first_time_beyond(max(point.low80, point.high80, key=limit.excess) for point in points)
     latest = first_time_beyond(min(point.low80, point.high80, key=limit.excess) for point in points)
     return None if earliest is None else Crossing(earliest, latest)
-
-
-def _latest_components(subject: Subject, decomposition: Decomposition) -> LatestComponents:
-    observed = float(subject.raw.values[-1])
-    trend = decomposition.trend[-1]
-    seasonal = math.fsum(season.values[-1] for season in decomposition.seasons)
-    return LatestComponents(observed, trend, seasonal, observed - trend - seasonal)

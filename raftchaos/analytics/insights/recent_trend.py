@@ -13,13 +13,16 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
+from raftchaos.analytics.analyses import seasonal_at
 from raftchaos.analytics.series import MAD_TO_SIGMA, Floats, Mask, Series
+from raftchaos.analytics.trends.autocorrelation import estimate_autocorrelation
 from raftchaos.model.api.analytics import Decomposition, ForecastPoint
 
-_WINDOW_READINGS: Final = 60
+_WINDOW_READINGS: Final = 90
 _MIN_TREND_READINGS: Final = 6
-_MIN_T_STATISTIC: Final = 4.0  # This is strict because the best of many onsets is chosen.
+_MIN_T_STATISTIC: Final = 3.5  # This is strict because the best of many onsets is chosen.
 _LEVEL_SHIFT_MARGIN: Final = 6.0  # In BIC; a difference this large is strong evidence (Kass & Raftery 1995).
+_MAX_RHO: Final = 0.95
 _OUTLIER_WINDOW_READINGS: Final = 5
 _OUTLIER_SIGMAS: Final = 6.0
 
@@ -38,7 +41,7 @@ def extrapolate_recent_trend(
     from statsmodels.regression.linear_model import OLS
 
     times = series.times[np.isfinite(series.values)][-_WINDOW_READINGS:]
-    values = series.readings[-_WINDOW_READINGS:] - _seasonal(decomposition, times)
+    values = series.readings[-_WINDOW_READINGS:] - seasonal_at(decomposition, times)
     is_kept = ~_outliers(values)
     times = times[is_kept]
     values = values[is_kept]
@@ -56,7 +59,10 @@ def extrapolate_recent_trend(
     fit = OLS(values, design_matrix(times)).fit()
     best_level_shift = max(explained_share((times >= time).astype(np.float64)) for time in times[1:])
     fits_level_shift_better = 1 - fit.rsquared > (1 - best_level_shift) * np.exp(_LEVEL_SHIFT_MARGIN / len(values))
-    if abs(fit.params[1]) < _MIN_T_STATISTIC * fit.bse[1] or fits_level_shift_better:
+    # An undetected season leaves correlated residuals, which carry less information than the fit assumes.
+    rho = np.clip(estimate_autocorrelation(fit.resid).rho, 0.0, _MAX_RHO)
+    standard_error = fit.bse[1] * np.sqrt((1 + rho) / (1 - rho))
+    if abs(fit.params[1]) < _MIN_T_STATISTIC * standard_error or fits_level_shift_better:
         return None
 
     future = np.array([point.at for point in points])
@@ -64,21 +70,11 @@ def extrapolate_recent_trend(
     columns = np.column_stack(
         [prediction.predicted_mean, prediction.conf_int(obs=True, alpha=0.2), prediction.conf_int(obs=True, alpha=0.05)]
     )
-    rows = np.clip(columns + _seasonal(decomposition, future)[:, np.newaxis], *bounds).tolist()
+    rows = np.clip(columns + seasonal_at(decomposition, future)[:, np.newaxis], *bounds).tolist()
     return tuple(
         replace(point, value=value, low80=low80, high80=high80, low95=low95, high95=high95)
         for point, (value, low80, high80, low95, high95) in zip(points, rows, strict=True)
     )
-
-
-def _seasonal(decomposition: Decomposition, times: Floats) -> Floats:
-    """Return the sum of the seasons at `times`, by repeating the median cycle of each."""
-    positions = np.round((times - decomposition.start) / decomposition.step_seconds).astype(int)
-    total = np.zeros(len(times))
-    for season in decomposition.seasons:
-        period = round(season.period_seconds / decomposition.step_seconds)
-        total += [np.median(season.values[position % period :: period]) for position in positions]
-    return total
 
 
 def _outliers(values: Floats) -> Mask:

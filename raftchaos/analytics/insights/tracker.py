@@ -11,17 +11,19 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final
 
+import numpy as np
 from msgspec.structs import replace
 
 from raftchaos import limits
-from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP
+from raftchaos.analytics.analyses import MIN_FORECAST_READINGS, MIN_FORECAST_STEP, seasonal_at
 from raftchaos.analytics.history import History
 from raftchaos.analytics.insights.assessment import Assessment, Subject, urgency_rank
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, current_value, find_baseline
+from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.series import Series
 from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import NotFound, RaftchaosError
-from raftchaos.model.api.analytics import Insight, InsightStatus, NoInsightReason
+from raftchaos.model.api.analytics import Decomposition, Insight, InsightStatus, NoInsightReason
 from raftchaos.model.recorded_metrics import FORECAST_METRICS, TRAFFIC_METRICS, base_name, endpoint_of, with_endpoint
 
 _MAX_STORED_INSIGHTS: Final = 500
@@ -42,12 +44,11 @@ class InsightTracker:
         self._objectives = objectives
         self._metrics = list(dict.fromkeys([*FORECAST_METRICS, *objectives]))
         self._pending: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
+        self._decompositions: dict[str, Decomposition] = {}
         self.current: list[Insight] = []
         """The latest insight of each metric, most urgent first."""
         self.past: deque[Insight] = deque(maxlen=_MAX_STORED_INSIGHTS)
         """The insights whose actual value is known, newest first."""
-        self.components: dict[str, LatestComponents] = {}
-        """The latest point of each metric's decomposition."""
         self.missing = dict.fromkeys(self._metrics, NoInsightReason.TOO_FEW_READINGS)
         """The metrics that have no insight, each with the reason."""
 
@@ -73,7 +74,6 @@ class InsightTracker:
                 Subject(
                     metric=metric,
                     series=series,
-                    raw=history.raw(metric, series),
                     baseline=find_baseline(metric, series, self._objectives.get(metric)),
                     endpoints=tuple(endpoints),
                     now=history.recording.complete_until(MIN_FORECAST_STEP),
@@ -84,11 +84,11 @@ class InsightTracker:
     def update(self, results: Mapping[str, Assessment | RaftchaosError]) -> None:
         """Replace the current insights with the results of `assess_all`."""
         insights = {}
-        self.components = {}
+        self._decompositions = {}
         for metric, result in results.items():
             if isinstance(result, Assessment):
                 insights[metric] = result.insight
-                self.components[metric] = result.components
+                self._decompositions[metric] = result.decomposition
                 self.missing.pop(metric, None)
             elif metric in self._metrics:
                 self.missing[metric] = NoInsightReason.MODEL_FAILED
@@ -99,6 +99,21 @@ class InsightTracker:
         ]
         self.current = sorted(listed, key=urgency_rank)
         self._pending.extend(insight for insight in self.current if insight not in self._pending)
+
+    def latest_components(self, recording: ChaosAnalytics) -> dict[str, LatestComponents]:
+        """Split each metric's latest raw reading by the trend and the seasons of the last update."""
+        components = {}
+        for metric in self._decompositions.keys() & FORECAST_METRICS:
+            decomposition = self._decompositions[metric]
+            step = int(decomposition.step_seconds)
+            end = recording.complete_until(step)
+            latest = History(recording).read(metric, end - CURRENT_READINGS * step, end, step)
+            if latest.reading_count:
+                observed = float(latest.readings[-1])
+                trend = decomposition.trend[-1]
+                seasonal = float(seasonal_at(decomposition, latest.times[np.isfinite(latest.values)])[-1])
+                components[metric] = LatestComponents(observed, trend, seasonal, observed - trend - seasonal)
+        return components
 
     def is_outdated(self, history: History) -> bool:
         """Return whether a missing insight has become possible, or the latest readings contradict a current one.

@@ -60,7 +60,7 @@ def recommendation(insight: Insight) -> str:
     sentences = [
         f"{_HEADLINES[insight.status]}: {_subject(insight)} is {quantity(insight.current)}, and {_outlook(insight)}.",
         f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
-        f"({quantity(insight.low)} to {quantity(insight.high)}).",
+        f"(single readings: {quantity(insight.low)} to {quantity(insight.high)}).",
     ]
     if insight.status.is_warning:
         sentences.append(_NEXT_STEPS[base_name(insight.metric), insight.limit.side])
@@ -85,20 +85,22 @@ def _outlook(insight: Insight) -> str:
     limit = insight.limit
     noun = "objective" if limit.source == "objective" else "limit"
     limit_text = f"its {noun} of {format_quantity(limit.value, insight.unit)}"
-    if limit.source == "history":
+    if limit.source == "history" and insight.status.is_warning:
         limit_text += f" (it used to be {format_quantity(insight.usual, insight.unit)})"
     beyond = "above" if limit.side == "upper" else "below"
     if insight.status is InsightStatus.OK:
         return f"should stay within {limit_text}"
     if insight.status is InsightStatus.BREACHED:
         return f"is already {beyond} {limit_text}"
-    if insight.crossing is None or limit.excess(insight.current) > 0:
+    if limit.excess(insight.current) > 0:
         return f"may already be {beyond} {limit_text}"
+    if insight.crossing is None:
+        return f"the forecast is too uncertain to rule out that it goes {beyond} {limit_text}"
     verb = "will probably" if insight.status is InsightStatus.APPROACHING else "may"
     earliest_minutes = math.floor((insight.crossing.earliest - insight.made_at) / 60)
     if insight.crossing.latest is None:
-        when = f"in {earliest_minutes} to {insight.horizon_seconds / 60:.0f} min or later"
+        latest_minutes = math.ceil(insight.horizon_seconds / 60)
     else:
         latest_minutes = math.ceil((insight.crossing.latest + insight.step_seconds - insight.made_at) / 60)
-        when = f"in {earliest_minutes} to {latest_minutes} min"
+    when = f"in {earliest_minutes} to {latest_minutes} min" if earliest_minutes else f"within {latest_minutes} min"
     return f"{verb} go {beyond} {limit_text} {when}"

@@ -139,7 +139,7 @@ METRICS: Final = (
         "raftchaos_decomposition",
         "gauge",
         "that of the metric; requests per minute",
-        "A metric at the time of its current insight, split by STL so that observed = trend + seasonal + remainder; "
+        "The latest reading of a metric, split by STL so that observed = trend + seasonal + remainder; "
         "NaN without an insight",
         {"metric": FORECAST_METRICS, "component": COMPONENTS},
     ),

@@ -32,12 +32,6 @@ def week() -> ForecastModel:
     return fit_model(hourly(daily(24 * 8)[:-24]), 24)
 
 
-@pytest.fixture(scope="module")
-def rising() -> Prediction:
-    """The next 20 hours of a line that has reached 59 and rises by 1 an hour."""
-    return forecast(np.arange(60.0) + 0.2 * ar1(60, 0.0, 13), 20)
-
-
 # ---- ARIMA
 
 
@@ -72,8 +66,6 @@ def test_a_backtest_forecasts_as_statsmodels_does_from_the_same_readings(order: 
     means, deviations = model.predict_from(values, np.array([90, 100]), 6)
     assert means[0] == pytest.approx(mean)
     assert deviations[0] == pytest.approx(deviation)
-    deviation = model.predict(np.resize(values, 2_000), 6)[1]  # so many readings leave no doubt about the constant
-    assert model.sigma * np.sqrt(np.cumsum(model.impulse_response(6) ** 2)) == pytest.approx(deviation, rel=0.02)
 
 
 # ---- the whole model
@@ -156,7 +148,6 @@ def test_a_series_without_noise_is_continued_exactly(slope: float) -> None:
     prediction = forecast(values[:20], 3)
     for bound in prediction.interval(0.95):
         assert bound == pytest.approx(values[20:])
-    assert prediction.crossing(100.0) == (0.0, None)
 
 
 def test_noise_too_small_to_square_counts_as_none() -> None:
@@ -182,15 +173,7 @@ def test_the_first_fit_of_a_process_writes_no_warnings() -> None:
     assert not done.stderr
 
 
-# ---- limits and bounds
-
-
-def test_a_limit_is_crossed_when_the_line_reaches_it(rising: Prediction) -> None:
-    crossing = rising.crossing(69.5)
-    assert crossing.probability == pytest.approx(1.0, abs=0.01)
-    assert crossing.at == pytest.approx(START + 70 * HOUR, abs=2 * HOUR)
-    assert rising.crossing(1_000.0) == (0.0, None)
-    assert rising.crossing(10.0) == (1.0, rising.times[0])
+# ---- bounds
 
 
 def test_impossible_values_are_not_predicted() -> None:
@@ -204,7 +187,7 @@ def test_impossible_values_are_not_predicted() -> None:
 def test_a_single_past_outage_does_not_make_another_likely() -> None:
     errors = np.zeros(300)
     errors[200:215] = 0.5
-    assert forecast(errors, 30).crossing(0.1).probability < 0.2
+    assert forecast(errors, 30).interval(0.8)[1].max() < 0.1
 
 
 def test_the_names_of_models() -> None:

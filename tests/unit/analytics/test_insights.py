@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 import pytest
@@ -139,3 +140,22 @@ def test_objectives_come_from_flags_or_the_config_file() -> None:
 def test_an_invalid_objective_is_refused(text: str) -> None:
     with pytest.raises(UsageError, match="expected"):
         peer_settings({"objective": (text,)})
+
+
+def test_the_components_follow_a_short_season_between_updates() -> None:
+    def traffic_at(minute: float) -> Traffic:
+        return Traffic(latency_p95=100 + 30 * math.sin(2 * math.pi * minute / 5))
+
+    engine = engine_after(21, traffic_at)
+    engine.generate_insights()
+    assert engine.insight_tracker.latest_components(engine.analytics)["latency_p95"].seasonal > 15
+    record_traffic(engine.analytics, 21, 24, traffic_at)
+    assert engine.insight_tracker.latest_components(engine.analytics)["latency_p95"].seasonal < -15
+
+
+def test_the_interval_of_a_constant_gauge_includes_its_next_rounded_value() -> None:
+    recording = ChaosAnalytics()
+    for second in range(0, 400, 10):
+        recording.record_reading(START + second, disk_percent=34.3)
+    (insight,) = AdvancedAnalyticsEngine(recording).generate_insights()
+    assert 34.1 < insight.low < 34.2 < 34.4 < insight.high < 34.5
