@@ -77,6 +77,11 @@ class SeriesSource:
             raise UsageError(
                 f"{self.name} has more than {MAX_STEPS:,} rows", hint="select a time range with --since and --until"
             )
+        if not readings and (self.start, self.end) != (None, None):
+            raise UsageError(
+                f"{self.name} has no rows in the selected time range",
+                hint="set --since and --until to times in the file",
+            )
         self._refuse_ambiguous([timestamp for timestamp, _ in readings])
         return readings
 

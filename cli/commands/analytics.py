@@ -159,6 +159,8 @@ def insights(peers: str, output: str) -> None:
     for insight in response.insights:
         text = escape(insight.recommendation)
         lines.append(f"[red]{text}[/]" if insight.status.is_warning else text)
+    if response.insights:
+        lines.append(f"As of {format_utc(max(insight.made_at for insight in response.insights))}.")
     for reason, explanation in _NO_INSIGHT_EXPLANATIONS.items():
         if metrics := [metric for metric in response.missing if response.missing[metric] == reason]:
             lines.append(escape(f"No insight for {', '.join(metrics)} at {response.node}: {explanation}."))
@@ -295,10 +297,12 @@ def forecast(source: SeriesSource, horizon: float | None, peers: str, output: st
     for point in prediction.expected[stride - 1 :: stride]:
         interval_80 = f"{point.low80:.5g} to {point.high80:.5g}"
         interval_95 = f"{point.low95:.5g} to {point.high95:.5g}"
-        # `point.naive` is a baseline for comparison: the value one season earlier, or else the last value.
         rows.add_row(format_utc(point.at), f"{point.value:.5g}", interval_80, interval_95, f"{point.naive:.5g}")
     failures = [f"{name} could not be fitted: {reason}" for name, reason in prediction.failures.items()]
     notes = [escape(line) for line in (*prediction.notes, *failures, f"Model: {prediction.models}")]
+    notes.append("The naive forecast, for comparison, repeats the last season or the last value.")
+    if stride > 1:
+        notes.append(f"These are {rows.row_count} of {len(prediction.expected):,} steps. Use -o json for all.")
     show(output, data, rows, *notes, *_unit_note(prediction.unit))
 
 
@@ -338,14 +342,14 @@ def trend(source: SeriesSource, peers: str, output: str) -> None:
         f"{estimate.independent:.0f}",
     )
     changes = [
-        f"changed at {format_utc(change.at)}: {change.before:.5g} before, {change.after:.5g} after"
+        f"changed at {format_utc(change.at)}: {change.before:.4g} before, {change.after:.4g} after"
         for change in estimate.change_points
     ]
     show(
         output,
         data,
-        rows,
-        *map(escape, (*changes, estimate.sentence)),
+        *map(escape, (estimate.sentence, *changes)),
+        *([] if estimate.test == "none" else [rows]),
         *_unit_note(unit_of(source.name) if source.is_recorded else ""),
     )
 

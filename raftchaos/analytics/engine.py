@@ -367,7 +367,9 @@ class AdvancedAnalyticsEngine:
             start = max(self.analytics.start_time, present - HEALTH_WINDOW_SECONDS - DAY)
             end = max(start, present - HEALTH_WINDOW_SECONDS)
             excluded = self._affected_periods.measure()
-            readings = self.analytics.series("latency_p95", start, end, 5 * MINUTE, excluded=excluded).readings
+            # In a short recording, a longer step would reach into the time that is being judged.
+            step = MINUTE if end - start < 60 * MINUTE else 5 * MINUTE
+            readings = self.analytics.series("latency_p95", start, end, step, excluded=excluded).readings
             self._usual_latency_ms = float(np.median(readings)) if len(readings) else math.nan
             self._usual_latency_minute = minute
         return self._usual_latency_ms

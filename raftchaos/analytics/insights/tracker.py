@@ -208,7 +208,7 @@ def _is_contradicted(insight: Insight, history: History) -> bool:
     headroom = -insight.limit.excess(current_value(series))
     earlier_headroom = -insight.limit.excess(insight.current)
     if insight.status.is_warning:
-        return headroom > max(0.0, earlier_headroom)
+        return insight.is_unforeseen_breach or headroom > max(0.0, earlier_headroom)
     if insight.status is InsightStatus.UNCERTAIN:
         return headroom < min(0.0, earlier_headroom)
     return headroom < earlier_headroom / _OUTDATED_HEADROOM_FACTOR

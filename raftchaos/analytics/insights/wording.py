@@ -59,9 +59,12 @@ def recommendation(insight: Insight) -> str:
 
     sentences = [
         f"{_HEADLINES[insight.status]}: {_subject(insight)} is {quantity(insight.current)}, and {_outlook(insight)}.",
-        f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
-        f"(single readings: {quantity(insight.low)} to {quantity(insight.high)}).",
     ]
+    if not insight.is_unforeseen_breach:
+        sentences.append(
+            f"Expect {quantity(insight.predicted)} in {insight.horizon_seconds / 60:.0f} min "
+            f"(single readings: {quantity(insight.low)} to {quantity(insight.high)})."
+        )
     if insight.status.is_warning:
         sentences.append(_NEXT_STEPS[base_name(insight.metric), insight.limit.side])
     if insight.status is not InsightStatus.OK:
@@ -86,7 +89,7 @@ def _outlook(insight: Insight) -> str:
     noun = "objective" if limit.source == "objective" else "limit"
     limit_text = f"its {noun} of {format_quantity(limit.value, insight.unit)}"
     if limit.source == "history" and insight.status.is_warning:
-        limit_text += f" (it used to be {format_quantity(insight.usual, insight.unit)})"
+        limit_text += f" (the usual value is {format_quantity(insight.usual, insight.unit)})"
     beyond = "above" if limit.side == "upper" else "below"
     if insight.status is InsightStatus.OK:
         return f"should stay within {limit_text}"

@@ -341,6 +341,11 @@ class Insight(ApiObject, frozen=True):
     otherwise. A ratio above 1 means that the actual value fell outside the prediction interval.
     """
 
+    @property
+    def is_unforeseen_breach(self) -> bool:
+        """Whether the metric is beyond its limit while the forecast, which takes that for outliers, ends within it."""
+        return self.status is InsightStatus.BREACHED and self.limit.excess(self.predicted) <= 0
+
 
 class Insights(AnalyticsResponse, frozen=True, kw_only=True):
     """The current insights, and the accuracy of earlier ones."""

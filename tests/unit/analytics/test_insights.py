@@ -159,3 +159,11 @@ def test_the_interval_of_a_constant_gauge_includes_its_next_rounded_value() -> N
         recording.record_reading(START + second, disk_percent=34.3)
     (insight,) = AdvancedAnalyticsEngine(recording).generate_insights()
     assert 34.1 < insight.low < 34.2 < 34.4 < insight.high < 34.5
+
+
+def test_a_breach_that_is_too_new_for_the_forecast_promises_no_recovery() -> None:
+    engine = engine_after(54, lambda minute: Traffic(latency_p95=500 if minute >= 50 else 100))
+    (warning,) = warnings_of(engine)
+    assert warning.is_unforeseen_breach
+    assert "Expect" not in warning.recommendation
+    assert engine.insight_tracker.is_outdated(engine.history())
