@@ -37,6 +37,7 @@ _WARNING_PROBABILITY: Final = 0.8
 _WATCH_PROBABILITY: Final = 0.025  # Below this, the 95 % interval of the level stays within the limit.
 _MIN_USED_HEADROOM: Final = 0.3
 """A rise causes a warning only once it has come this far from the usual range toward the limit."""
+_RECOVERED_READINGS: Final = CURRENT_READINGS // 2 + 1  # This many usual readings bring the current value back.
 _BREACH_STANDARD_ERRORS: Final = 3.5  # This is strict because the test is repeated every few minutes.
 _BREACH_WINDOWS: Final = (CURRENT_READINGS, 30)  # A large excess shows in a few readings; a small one needs more.
 _NOISE_QUANTILE: Final = 0.9  # Larger differences between consecutive readings are clipped to estimate the noise.
@@ -49,6 +50,8 @@ class Subject:
 
     metric: str
     series: Series
+    recent: Series
+    """The end of `series` in shorter steps, if its own are too long to show a change promptly; otherwise all of it."""
     baseline: Baseline
     endpoints: tuple[str, ...]
     now: float
@@ -83,7 +86,9 @@ def assess(subject: Subject) -> Assessment:
     forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
     decomposition = decompose_metric(subject.metric, series, series)
     forecasts = [forecast]
-    if continued := extrapolate_recent_trend(series, decomposition, forecast.expected, value_bounds(subject.metric)):
+    if continued := extrapolate_recent_trend(
+        subject.recent, decomposition, forecast.expected, value_bounds(subject.metric)
+    ):
         forecasts.append(replace(forecast, expected=continued))
     candidates = [_compare(subject, candidate, limit) for candidate in forecasts for limit in subject.baseline.limits]
     insight = min(candidates, key=urgency_rank)
@@ -114,11 +119,11 @@ def is_breached(series: Series, limit: Limit) -> bool:
 
 
 def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
-    current = current_value(subject.series)
+    current = current_value(subject.recent)
     probability = _probability_beyond(forecast.expected, limit)
-    if not _may_warn_ahead(subject.baseline, forecast, limit):
+    if not _may_warn_ahead(subject, forecast, limit):
         probability = min(probability, _WARNING_PROBABILITY)
-    if is_breached(subject.series, limit):
+    if is_breached(subject.recent, limit):
         status = InsightStatus.BREACHED
         probability = 1.0
     elif probability > _WARNING_PROBABILITY:
@@ -148,7 +153,7 @@ def _compare(subject: Subject, forecast: Forecast, limit: Limit) -> Insight:
     )
 
 
-def _may_warn_ahead(baseline: Baseline, forecast: Forecast, limit: Limit) -> bool:
+def _may_warn_ahead(subject: Subject, forecast: Forecast, limit: Limit) -> bool:
     """Return whether a predicted crossing is enough for a warning.
 
     Until a season has been seen twice, its flanks look like trends, and the forecast overstates the probability. The
@@ -156,8 +161,11 @@ def _may_warn_ahead(baseline: Baseline, forecast: Forecast, limit: Limit) -> boo
     """
     if limit.side == "lower":
         return False
+    baseline = subject.baseline
+    # After a recovery, the forecast may lag behind the latest readings.
+    level = min(forecast.expected[0].value, float(subject.recent.readings[-_RECOVERED_READINGS:].max()))
     is_exceeded_at_usual_peaks = limit.excess(baseline.high) >= 0
-    return is_exceeded_at_usual_peaks or baseline.used_headroom(forecast.expected[0].value, limit) >= _MIN_USED_HEADROOM
+    return is_exceeded_at_usual_peaks or baseline.used_headroom(level, limit) >= _MIN_USED_HEADROOM
 
 
 def _probability_beyond(points: Sequence[ForecastPoint], limit: Limit) -> float:

@@ -28,6 +28,8 @@ from raftchaos.model.recorded_metrics import FORECAST_METRICS, TRAFFIC_METRICS, 
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
+_RECENT_SECONDS: Final = 5400
+_MAX_RECENT_STEP: Final = 60  # The current value comes from steps of at most this many seconds.
 _SCREENING_SECONDS: Final = 3300  # Endpoints are compared over a time that fits the cache of latency histograms.
 _SUSPECT_HEADROOM: Final = 0.25  # An endpoint that has used this much of its headroom gets a forecast of its own.
 _MAX_ENDPOINTS: Final = 3  # The number of endpoints that are named, or forecast, for each metric.
@@ -65,6 +67,7 @@ class InsightTracker:
                 if metric in self._metrics:
                     self.missing[metric] = series
                 continue
+            recent = _read(history, metric, _RECENT_SECONDS) if series.step > _MAX_RECENT_STEP else series
             endpoints = []
             if endpoint := endpoint_of(metric):
                 endpoints = [endpoint]
@@ -74,6 +77,7 @@ class InsightTracker:
                 Subject(
                     metric=metric,
                     series=series,
+                    recent=recent if isinstance(recent, Series) else series,
                     baseline=find_baseline(metric, series, self._objectives.get(metric)),
                     endpoints=tuple(endpoints),
                     now=history.recording.complete_until(MIN_FORECAST_STEP),
@@ -133,7 +137,7 @@ class InsightTracker:
             insight for insight in self._pending if insight.due_at + insight.step_seconds <= complete_until
         ]:
             self._pending.remove(insight)
-            series = _read_steps(history, insight, insight.due_at, 1)
+            series = _read_steps(history, insight.metric, insight.due_at, int(insight.step_seconds), count=1)
             if series.reading_count:
                 self.past.appendleft(with_outcome(insight, float(series.readings[0])))
 
@@ -178,11 +182,10 @@ def _read(history: History, metric: str, seconds: float) -> Series | NoInsightRe
     return series
 
 
-def _read_steps(history: History, insight: Insight, start: float, count: int) -> Series:
-    """Return `count` steps of an insight's metric, or none if its endpoint is no longer recorded."""
-    step = int(insight.step_seconds)
+def _read_steps(history: History, metric: str, start: float, step: int, count: int) -> Series:
+    """Return `count` steps of a metric, or none if its endpoint is no longer recorded."""
     try:
-        return history.read(insight.metric, start, start + count * step, step)
+        return history.read(metric, start, start + count * step, step)
     except NotFound:
         return Series.regular(start, step, [])
 
@@ -199,9 +202,13 @@ def _is_separate_warning(of_endpoint: Insight, of_all_traffic: Insight | None) -
 
 def _is_contradicted(insight: Insight, history: History) -> bool:
     """Return whether a metric has recovered from a warning, or has moved much closer to its limit without one."""
-    step = int(insight.step_seconds)
+    step = min(int(insight.step_seconds), _MAX_RECENT_STEP)
     series = _read_steps(
-        history, insight, history.recording.complete_until(step) - CURRENT_READINGS * step, CURRENT_READINGS
+        history,
+        insight.metric,
+        history.recording.complete_until(step) - CURRENT_READINGS * step,
+        step,
+        CURRENT_READINGS,
     )
     if series.reading_count <= CURRENT_READINGS // 2:
         return False

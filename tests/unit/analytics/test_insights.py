@@ -167,3 +167,16 @@ def test_a_breach_that_is_too_new_for_the_forecast_promises_no_recovery() -> Non
     assert warning.is_unforeseen_breach
     assert "Expect" not in warning.recommendation
     assert engine.insight_tracker.is_outdated(engine.history())
+
+
+def test_after_days_of_recording_a_warning_still_comes_and_goes_within_minutes() -> None:
+    recording = ChaosAnalytics()
+    engine = AdvancedAnalyticsEngine(recording)
+    for minute in range(3005):
+        recording.record_reading(START + 60 * minute, cpu_percent=20 if minute < 2998 else 99)
+    (warning,) = warnings_of(engine)
+    assert warning.step_seconds == 300
+    for minute in range(3005, 3010):
+        recording.record_reading(START + 60 * minute, cpu_percent=20)
+    assert engine.insight_tracker.is_outdated(engine.history())
+    assert warnings_of(engine) == []
