@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from raftchaos.analytics.forecasts.decomposition import decompose, requested_periods
 from raftchaos.analytics.forecasts.model import fit_model
 from raftchaos.analytics.forecasts.results import to_decomposition, to_forecast
+from raftchaos.analytics.forecasts.seasonality import by_cycle
 from raftchaos.analytics.series import Floats, Series
 from raftchaos.model.api.analytics import Decomposition, Forecast, ForecastPoint
 from raftchaos.model.recorded_metrics import unit_of, value_bounds
@@ -72,7 +73,7 @@ def seasonal_at(decomposition: Decomposition, times: Floats) -> Floats:
     total = np.zeros(len(times))
     for season in decomposition.seasons:
         period = round(season.period_seconds / decomposition.step_seconds)
-        total += [np.median(season.values[position % period :: period]) for position in positions]
+        total += np.nanmedian(by_cycle(np.array(season.values), period), axis=0)[positions % period]
     return total
 
 

@@ -5,6 +5,7 @@ A warning is about the level of a metric. Single readings beyond a limit are lef
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -14,7 +15,7 @@ from typing import Final
 import numpy as np
 from msgspec.structs import replace
 
-from raftchaos.analytics.analyses import decompose_metric, forecast_metric
+from raftchaos.analytics.analyses import decompose_metric, forecast_metric, seasonal_at
 from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.recent_trend import extrapolate_recent_trend
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
@@ -85,6 +86,9 @@ def assess(subject: Subject) -> Assessment:
     series = subject.series
     forecast = forecast_metric(subject.metric, series, subject.now, min(HORIZON_SECONDS, len(series) * series.step))
     decomposition = decompose_metric(subject.metric, series, series)
+    subject = dataclasses.replace(
+        subject, baseline=subject.baseline.allowing_for(seasonal_at(decomposition, series.times))
+    )
     forecasts = [forecast]
     if continued := extrapolate_recent_trend(
         subject.recent, decomposition, forecast.expected, value_bounds(subject.metric)

@@ -16,11 +16,13 @@ CURRENT_READINGS: Final = 5
 
 _CAPACITY_PERCENT: Final = {"cpu_percent": 90.0, "memory_percent": 95.0, "disk_percent": 95.0}
 _DEGRADATION_FACTOR: Final = 2.0  # Twice as bad as usual is worth a warning.
-_PEAK_FACTOR: Final = 1.5  # The limit of a latency stays this far above its recurring peaks.
+_PEAK_FACTOR: Final = 1.5  # A limit stays this far above recurring peaks.
 _MIN_LATENCY_INCREASE_MS: Final = 20.0
 _MIN_ERROR_INCREASE: Final = 0.02
 _MAX_ERROR_RATIO: Final = 0.1  # More errors are never normal, however long they have lasted.
 _USUAL_RANGE_QUANTILES: Final = (0.1, 0.9)
+_FIRST_READINGS: Final = 30
+_TRAFFIC_DROP_FACTOR: Final = 5.0  # Traffic often halves in the evening, which is no reason for a warning.
 _TRAFFIC_CHANGE_SECONDS: Final = 3600
 
 
@@ -35,6 +37,19 @@ class Baseline:
     """The upper end of the usual range."""
     limits: tuple[Limit, ...]
     """An upper limit, followed by a lower one for traffic that never pauses."""
+
+    def allowing_for(self, seasonal: Floats) -> Baseline:
+        """Move the limits from history beyond the extremes of a season, which may be too brief for the usual range."""
+        limits = []
+        for limit in self.limits:
+            value = limit.value
+            if limit.source == "history" and limit.side == "upper":
+                value = max(value, _PEAK_FACTOR * (self.usual + float(seasonal.max())))
+            elif limit.source == "history":
+                value = min(value, (self.usual + float(seasonal.min())) / _TRAFFIC_DROP_FACTOR)
+            if value > 0:
+                limits.append(Limit(value, limit.side, limit.source))
+        return Baseline(self.usual, self.low, self.high, tuple(limits))
 
     def used_headroom(self, value: float, limit: Limit) -> float:
         """Return how far a value has moved from the edge of the usual range (0) to a limit (1)."""
@@ -81,18 +96,23 @@ def find_baseline(metric: str, series: Series, objective: float | None) -> Basel
         upper = Limit(value, "upper", "history")
 
     if name == "requests" and low > 0:
-        return Baseline(usual, low, high, (upper, Limit(low / _DEGRADATION_FACTOR, "lower", "history")))
+        return Baseline(usual, low, high, (upper, Limit(low / _TRAFFIC_DROP_FACTOR, "lower", "history")))
     return Baseline(usual, low, high, (upper,))
 
 
 def _reference_readings(name: str, series: Series) -> Floats:
     """Return the readings that define what is usual.
 
-    They are the older half, so that a slow degradation does not raise its own limit. Traffic is expected to change
-    slowly, so only its last hour is left out.
+    They are the older half, or only the first ones if the metric has stayed above those for all of the newer half. A
+    slow or lasting degradation thus does not raise its own limit. Traffic is expected to change slowly, so only its
+    last hour is left out, and the time since it has stopped.
     """
     readings = series.readings
-    count = len(readings) // 2
+    half = len(readings) // 2
     if name == "requests":
-        count = max(count, len(readings) - int(_TRAFFIC_CHANGE_SECONDS // series.step))
-    return readings[:count]
+        older = readings[: max(half, len(readings) - int(_TRAFFIC_CHANGE_SECONDS // series.step))]
+        return older[: len(np.trim_zeros(readings, "b"))]
+    first = readings[: min(half, _FIRST_READINGS)]
+    low_quantile, high_quantile = _USUAL_RANGE_QUANTILES
+    has_never_returned = np.quantile(readings[half:], low_quantile) > np.quantile(first, high_quantile)
+    return first if has_never_returned else readings[:half]

@@ -180,3 +180,23 @@ def test_after_days_of_recording_a_warning_still_comes_and_goes_within_minutes()
         recording.record_reading(START + 60 * minute, cpu_percent=20)
     assert engine.insight_tracker.is_outdated(engine.history())
     assert warnings_of(engine) == []
+
+
+@pytest.mark.parametrize(
+    "degraded_at",
+    [
+        lambda minute: Traffic(latency_p95=100 + 0.7 * (minute - 30)),
+        lambda minute: Traffic(latency_p95=500),
+        lambda minute: Traffic(error_ratio=0.04),
+        lambda minute: Traffic(requests=0),
+    ],
+    ids=["slow rise", "latency", "errors", "no traffic"],
+)
+def test_a_lasting_degradation_does_not_become_usual(degraded_at: Callable[[float], Traffic]) -> None:
+    (warning,) = warnings_of(engine_after(220, lambda minute: degraded_at(minute) if minute >= 30 else Traffic()))
+    assert warning.status is InsightStatus.BREACHED
+
+
+def test_a_brief_peak_that_recurs_is_no_warning() -> None:
+    hourly_job = Traffic(requests=900, latency_p95=400)
+    assert warnings_of(engine_after(336, lambda minute: hourly_job if 30 <= minute % 60 < 35 else Traffic())) == []
