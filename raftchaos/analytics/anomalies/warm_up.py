@@ -19,6 +19,7 @@ MIN_REQUESTS: Final = 10
 _MINUTE: Final = 60.0
 _MIN_BASELINE_MINUTES: Final = 4
 _MAX_BASELINE_MINUTES: Final = 30
+_RELEARN_AFTER_MINUTES: Final = 10  # The first minutes may have been the unusual ones, as before a load test.
 _MIN_FACTOR: Final = 3.0
 _MIN_Z_SCORE: Final = 3.5
 _MIN_INCREASE: Final = 10.0  # In milliseconds or requests. A busy host alone adds a few milliseconds.
@@ -31,6 +32,7 @@ class WarmUpDetector:
         self._type = anomaly_type
         self._metric = metric
         self._remaining_minutes = warm_up_minutes
+        self._alarm_minutes = 0
         self._logarithms: list[float] = []
 
     def update(self, time: float, value: float, requests: float) -> Signal | None:
@@ -44,8 +46,12 @@ class WarmUpDetector:
             spread = MAD_TO_SIGMA * median(abs(logarithm - center) for logarithm in baseline)
             usual = math.exp(center)
             if value > max(_MIN_FACTOR * usual, math.exp(center + _MIN_Z_SCORE * spread), usual + _MIN_INCREASE):
+                self._alarm_minutes += 1
+                if self._alarm_minutes > _RELEARN_AFTER_MINUTES:
+                    self._logarithms.append(math.log(value))
                 severity = ratio_severity(value / usual)
                 return Signal(self._type, self._metric, time + _MINUTE, severity, self._evidence(value, usual), time)
+        self._alarm_minutes = 0
         self._logarithms.append(math.log(value))
         return None
 

@@ -99,7 +99,11 @@ def trim_gaps(series: Series) -> Series:
 
 def nonseasonal_shifts(values: Floats, period: int) -> Floats:
     """Return the `level_shifts` of a seasonal series, without the jumps that recur in its cycles."""
-    typical_changes = _phase_medians(np.diff(values, prepend=np.nan), period, np.zeros(period))
+    # A phase without any reading, such as a weekend, must not hide the change across it.
+    is_phase_recorded = np.resize(np.isfinite(by_cycle(values, period)).any(axis=0), len(values))
+    changes = np.full(len(values), np.nan)
+    changes[is_phase_recorded] = np.diff(values[is_phase_recorded], prepend=np.nan)
+    typical_changes = _phase_medians(changes, period, np.zeros(period))
     shifts = level_shifts(values - np.cumsum(typical_changes))
     # The jumps of a season cancel out. If many remain, they are those of a season whose height or timing varies.
     return shifts if _has_few_jumps(shifts) else np.zeros(len(values))

@@ -20,7 +20,7 @@ from raftchaos.analytics.insights import wording
 from raftchaos.analytics.insights.recent_trend import extrapolate_recent_trend
 from raftchaos.analytics.insights.thresholds import CURRENT_READINGS, Baseline, current_value
 from raftchaos.analytics.series import Series
-from raftchaos.errors import UsageError
+from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.api.analytics import (
     Crossing,
     Decomposition,
@@ -66,14 +66,16 @@ class Assessment:
     decomposition: Decomposition
 
 
-def assess_all(subjects: Sequence[Subject]) -> dict[str, Assessment | UsageError]:
+def assess_all(subjects: Sequence[Subject]) -> dict[str, Assessment | RaftchaosError]:
     """Return the assessment of each metric, or the error that prevented it."""
-    results: dict[str, Assessment | UsageError] = {}
+    results: dict[str, Assessment | RaftchaosError] = {}
     for subject in subjects:
         try:
             results[subject.metric] = assess(subject)
         except UsageError as error:
             results[subject.metric] = error
+        except Exception as error:  # noqa: BLE001 - it is reported, and must not clear the other metrics' warnings
+            results[subject.metric] = RaftchaosError(f"the analysis failed: {error!r}")
     return results
 
 

@@ -21,7 +21,7 @@ from raftchaos.model.api.analytics import Decomposition, ForecastPoint
 _WINDOW_READINGS: Final = 90
 _MIN_TREND_READINGS: Final = 6
 _MIN_T_STATISTIC: Final = 3.5  # This is strict because the best of many onsets is chosen.
-_LEVEL_SHIFT_MARGIN: Final = 6.0  # In BIC; a difference this large is strong evidence (Kass & Raftery 1995).
+_LEVEL_SHIFT_MARGIN: Final = 10.0  # In BIC; a difference this large is very strong evidence (Kass & Raftery 1995).
 _MAX_RHO: Final = 0.95
 _OUTLIER_WINDOW_READINGS: Final = 5
 _OUTLIER_SIGMAS: Final = 6.0

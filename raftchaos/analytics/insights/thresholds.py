@@ -21,7 +21,9 @@ _MIN_LATENCY_INCREASE_MS: Final = 20.0
 _MIN_ERROR_INCREASE: Final = 0.02
 _MAX_ERROR_RATIO: Final = 0.1  # More errors are never normal, however long they have lasted.
 _USUAL_RANGE_QUANTILES: Final = (0.1, 0.9)
-_FIRST_READINGS: Final = 30
+_FIRST_READINGS: Final = ((30, 1.0), (12, 1.5), (5, 2.0))
+"""Numbers of first readings, each with the factor by which later ones must exceed them. Fewer need a clearer change."""
+_TRAFFIC_RISE_FACTOR: Final = 3.0  # Traffic often doubles within an hour of the morning.
 _TRAFFIC_DROP_FACTOR: Final = 5.0  # Traffic often halves in the evening, which is no reason for a warning.
 _TRAFFIC_CHANGE_SECONDS: Final = 3600
 
@@ -53,7 +55,9 @@ class Baseline:
 
     def used_headroom(self, value: float, limit: Limit) -> float:
         """Return how far a value has moved from the edge of the usual range (0) to a limit (1)."""
-        headroom = -limit.excess(self.high if limit.side == "upper" else self.low)
+        edge = self.high if limit.side == "upper" else self.low
+        # Coming close to a fixed limit, such as a full disk, is a risk even if it has happened before.
+        headroom = -limit.excess(self.usual if limit.source == "default" else edge)
         if headroom <= 0:
             return float(limit.excess(value) > 0)
         return 1 + limit.excess(value) / headroom
@@ -90,7 +94,7 @@ def find_baseline(metric: str, series: Series, objective: float | None) -> Basel
         # Pauses say nothing about how much traffic the service is used to.
         busy_readings = readings[readings > 0] if readings.any() else series.readings.max()
         peak = float(np.quantile(busy_readings, _USUAL_RANGE_QUANTILES[1]))
-        upper = Limit(_DEGRADATION_FACTOR * peak, "upper", "history")
+        upper = Limit(_TRAFFIC_RISE_FACTOR * peak, "upper", "history")
     else:
         value = max(_DEGRADATION_FACTOR * usual, _PEAK_FACTOR * high, usual + _MIN_LATENCY_INCREASE_MS)
         upper = Limit(value, "upper", "history")
@@ -111,8 +115,11 @@ def _reference_readings(name: str, series: Series) -> Floats:
     half = len(readings) // 2
     if name == "requests":
         older = readings[: max(half, len(readings) - int(_TRAFFIC_CHANGE_SECONDS // series.step))]
-        return older[: len(np.trim_zeros(readings, "b"))]
-    first = readings[: min(half, _FIRST_READINGS)]
+        return older[: len(np.trim_zeros(readings, "b"))] if readings.any() else older
     low_quantile, high_quantile = _USUAL_RANGE_QUANTILES
-    has_never_returned = np.quantile(readings[half:], low_quantile) > np.quantile(first, high_quantile)
-    return first if has_never_returned else readings[:half]
+    newer_low = np.quantile(readings[half:], low_quantile)
+    for count, factor in _FIRST_READINGS:
+        first = readings[: min(half, count)]
+        if newer_low > factor * np.quantile(first, high_quantile):
+            return first
+    return readings[:half]

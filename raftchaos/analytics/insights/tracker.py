@@ -24,13 +24,20 @@ from raftchaos.analytics.series import Series
 from raftchaos.core.ports.analyst_report import LatestComponents
 from raftchaos.errors import NotFound, RaftchaosError
 from raftchaos.model.api.analytics import Decomposition, Insight, InsightStatus, NoInsightReason
-from raftchaos.model.recorded_metrics import FORECAST_METRICS, TRAFFIC_METRICS, base_name, endpoint_of, with_endpoint
+from raftchaos.model.recorded_metrics import (
+    EXHAUSTIBLE_RESOURCES,
+    FORECAST_METRICS,
+    TRAFFIC_METRICS,
+    base_name,
+    endpoint_of,
+    with_endpoint,
+)
 
 _MAX_STORED_INSIGHTS: Final = 500
 _MAX_READING_AGE_SECONDS: Final = 600  # Older readings do not describe the present.
 _RECENT_SECONDS: Final = 5400
 _MAX_RECENT_STEP: Final = 60  # The current value comes from steps of at most this many seconds.
-_SCREENING_SECONDS: Final = 3300  # Endpoints are compared over a time that fits the cache of latency histograms.
+_SCREENING_STEPS: Final = 55  # This many steps fit into the cache of latency histograms, which all endpoints share.
 _SUSPECT_HEADROOM: Final = 0.25  # An endpoint that has used this much of its headroom gets a forecast of its own.
 _MAX_ENDPOINTS: Final = 3  # The number of endpoints that are named, or forecast, for each metric.
 _OUTDATED_HEADROOM_FACTOR: Final = 2.0
@@ -62,27 +69,19 @@ class InsightTracker:
         listed_metrics = [insight.metric for insight in self.current]
         subjects = []
         for metric in dict.fromkeys([*self._metrics, *listed_metrics, *suspect_metrics]):
-            series = _read(history, metric, limits.DECOMPOSITION_SECONDS)
-            if isinstance(series, NoInsightReason):
-                if metric in self._metrics:
-                    self.missing[metric] = series
-                continue
-            recent = _read(history, metric, _RECENT_SECONDS) if series.step > _MAX_RECENT_STEP else series
             endpoints = []
             if endpoint := endpoint_of(metric):
                 endpoints = [endpoint]
             elif metric in suspects:
                 endpoints = suspects[metric] or history.recording.busiest_endpoints()[:_MAX_ENDPOINTS]
-            subjects.append(
-                Subject(
-                    metric=metric,
-                    series=series,
-                    recent=recent if isinstance(recent, Series) else series,
-                    baseline=find_baseline(metric, series, self._objectives.get(metric)),
-                    endpoints=tuple(endpoints),
-                    now=history.recording.complete_until(MIN_FORECAST_STEP),
-                )
-            )
+            subject = self._subject(history, metric, endpoints)
+            if isinstance(subject, NoInsightReason) and metric in EXHAUSTIBLE_RESOURCES:
+                # A long fault must not hide that the host is running out of a resource.
+                subject = self._subject(History(history.recording), metric, endpoints)
+            if isinstance(subject, Subject):
+                subjects.append(subject)
+            elif metric in self._metrics:
+                self.missing[metric] = subject
         return subjects
 
     def update(self, results: Mapping[str, Assessment | RaftchaosError]) -> None:
@@ -125,7 +124,7 @@ class InsightTracker:
         This fits no model, so it can be asked far more often than the insights are updated.
         """
         return any(_is_contradicted(insight, history) for insight in self.current) or any(
-            isinstance(_read(history, metric, _SCREENING_SECONDS), Series)
+            isinstance(_read(history, metric, _RECENT_SECONDS), Series)
             for metric, reason in self.missing.items()
             if reason is not NoInsightReason.MODEL_FAILED
         )
@@ -141,15 +140,56 @@ class InsightTracker:
             if series.reading_count:
                 self.past.appendleft(with_outcome(insight, float(series.readings[0])))
 
+    def _subject(self, history: History, metric: str, endpoints: list[str]) -> Subject | NoInsightReason:
+        series = _read(history, metric, limits.DECOMPOSITION_SECONDS)
+        if isinstance(series, NoInsightReason):
+            return series
+        recent = _read(history, metric, _RECENT_SECONDS) if series.step > _MAX_RECENT_STEP else series
+        # Unlike a model, a baseline can use the readings from before a long pause or fault.
+        start = _lookback_start(history, limits.DECOMPOSITION_SECONDS)
+        whole = series
+        if series.times[0] - start > _MAX_READING_AGE_SECONDS:
+            whole = history.prepare(metric, start, series.end, min_step=MIN_FORECAST_STEP, max_missing_share=1.0)
+        return Subject(
+            metric=metric,
+            series=series,
+            recent=recent if isinstance(recent, Series) else series,
+            baseline=find_baseline(metric, whole, self._objectives.get(metric)),
+            endpoints=tuple(endpoints),
+            now=history.recording.complete_until(MIN_FORECAST_STEP),
+        )
+
     def _suspect_endpoints(self, history: History, metric: str) -> list[str]:
-        """Return the endpoints that have moved furthest toward a limit of theirs, worst first."""
+        """Return the endpoints that have moved furthest toward a limit of theirs, worst first.
+
+        Reading every endpoint's whole history would take too long. Its latest minutes are compared with the last hour,
+        and, to notice a slow degradation, with the beginning of the history.
+        """
+
+        def read_all(start: float, step: int) -> dict[str, Series]:
+            series_by_endpoint = {
+                endpoint: _read_steps(history, with_endpoint(metric, endpoint), start, step, _SCREENING_STEPS)
+                for endpoint in history.recording.busiest_endpoints()
+            }
+            return {
+                endpoint: series
+                for endpoint, series in series_by_endpoint.items()
+                if series.reading_count > CURRENT_READINGS
+            }
+
+        latest = read_all(_lookback_start(history, _SCREENING_STEPS * _MAX_RECENT_STEP), _MAX_RECENT_STEP)
+        start = _lookback_start(history, limits.DECOMPOSITION_SECONDS)
+        oldest = {}
+        if metric != "requests":
+            oldest = read_all(start, max(_MAX_RECENT_STEP, history.recording.finest_step(start)))
         used_headroom = {}
-        for endpoint in history.recording.busiest_endpoints():
-            series = _read(history, with_endpoint(metric, endpoint), _SCREENING_SECONDS)
-            if isinstance(series, Series):
-                baseline = find_baseline(metric, series, self._objectives.get(with_endpoint(metric, endpoint)))
-                current = current_value(series)
-                used_headroom[endpoint] = max(baseline.used_headroom(current, limit) for limit in baseline.limits)
+        for endpoint, series in latest.items():
+            baselines = [find_baseline(metric, reference, None) for reference in (series, oldest.get(endpoint, series))]
+            used_headroom[endpoint] = max(
+                baseline.used_headroom(current_value(series), limit)
+                for baseline in baselines
+                for limit in baseline.limits
+            )
         suspects = [endpoint for endpoint, used in used_headroom.items() if used >= _SUSPECT_HEADROOM]
         return sorted(suspects, key=lambda endpoint: -used_headroom[endpoint])[:_MAX_ENDPOINTS]
 
@@ -166,12 +206,17 @@ def with_outcome(insight: Insight, actual: float) -> Insight:
     return replace(insight, actual=actual, error_ratio=ratio)
 
 
+def _lookback_start(history: History, seconds: float) -> float:
+    """Return the time `seconds` ago, or the start of the recording if that is later."""
+    present = history.recording.present
+    return min(present, max(history.recording.start_time, present - seconds))
+
+
 def _read(history: History, metric: str, seconds: float) -> Series | NoInsightReason:
     """Return the last `seconds` of a metric, or the reason why they are not enough for an insight."""
     present = history.recording.present
-    start = min(present, max(history.recording.start_time, present - seconds))
     try:
-        series = history.prepare(metric, start, present, min_step=MIN_FORECAST_STEP)
+        series = history.prepare(metric, _lookback_start(history, seconds), present, min_step=MIN_FORECAST_STEP)
     except NotFound:
         return NoInsightReason.UNKNOWN_ENDPOINT
     has_no_traffic = base_name(metric) == "requests" and not series.readings.any()
@@ -194,10 +239,11 @@ def _is_separate_warning(of_endpoint: Insight, of_all_traffic: Insight | None) -
     """Return whether an endpoint has a warning that the insight of all traffic does not already give."""
     if not of_endpoint.status.is_warning:
         return False
-    if of_all_traffic is None:
+    if of_all_traffic is None or of_all_traffic.limit.side != of_endpoint.limit.side:
         return True
-    # A configured objective replaces the limits from history, for the endpoints too.
-    return not of_all_traffic.status.is_warning and of_all_traffic.limit.source != "objective"
+    limit = of_all_traffic.limit
+    meets_objective = limit.source == "objective" and max(of_endpoint.current, of_endpoint.predicted) <= limit.value
+    return not (of_all_traffic.status.is_warning or meets_objective)
 
 
 def _is_contradicted(insight: Insight, history: History) -> bool:

@@ -102,8 +102,8 @@ def _outlook(insight: Insight) -> str:
     verb = "will probably" if insight.status is InsightStatus.APPROACHING else "may"
     earliest_minutes = math.floor((insight.crossing.earliest - insight.made_at) / 60)
     if insight.crossing.latest is None:
-        latest_minutes = math.ceil(insight.horizon_seconds / 60)
+        when = f"in {earliest_minutes} min at the earliest" if earliest_minutes else "at any time"
     else:
         latest_minutes = math.ceil((insight.crossing.latest + insight.step_seconds - insight.made_at) / 60)
-    when = f"in {earliest_minutes} to {latest_minutes} min" if earliest_minutes else f"within {latest_minutes} min"
+        when = f"in {earliest_minutes} to {latest_minutes} min" if earliest_minutes else f"within {latest_minutes} min"
     return f"{verb} go {beyond} {limit_text} {when}"

@@ -68,7 +68,7 @@ def test_a_service_that_has_always_failed_is_not_normal() -> None:
     [
         (Traffic(latency_p95=500), "latency_p95", "upper"),
         (Traffic(error_ratio=0.3), "error_ratio", "upper"),
-        (Traffic(requests=1000), "requests", "upper"),
+        (Traffic(requests=1200), "requests", "upper"),
         (Traffic(requests=0), "requests", "lower"),
     ],
 )
@@ -200,3 +200,28 @@ def test_a_lasting_degradation_does_not_become_usual(degraded_at: Callable[[floa
 def test_a_brief_peak_that_recurs_is_no_warning() -> None:
     hourly_job = Traffic(requests=900, latency_p95=400)
     assert warnings_of(engine_after(336, lambda minute: hourly_job if 30 <= minute % 60 < 35 else Traffic())) == []
+
+
+def test_a_regression_is_noticed_across_a_long_pause() -> None:
+    engine = engine_after(30)
+    engine.analytics.mark_gap()
+    record_traffic(engine.analytics, 900, 915, lambda minute: Traffic(latency_p95=500))
+    assert [warning.metric for warning in warnings_of(engine)] == ["latency_p95"]
+
+
+def test_a_small_endpoint_that_has_been_slow_for_hours_is_found_despite_an_objective() -> None:
+    recording = ChaosAnalytics()
+    for minute in range(150):
+        latencies = [100] * 500 + [100 if minute < 20 else 900] * 10
+        endpoints = ["/cart"] * 500 + ["/pay"] * 10
+        recording.record_events([START + 60 * minute] * 510, "request", endpoint=endpoints, latency_ms=latencies)
+    (warning,) = warnings_of(AdvancedAnalyticsEngine(recording, objectives={"latency_p95": 300}))
+    assert warning.metric == 'latency_p95{endpoint="/pay"}'
+
+
+def test_a_long_fault_does_not_hide_a_full_disk() -> None:
+    engine = AdvancedAnalyticsEngine(ChaosAnalytics())
+    for minute in range(90):
+        engine.analytics.record_reading(START + 60 * minute, disk_percent=97)
+    engine.register_faults([KnownFault("a", START + 3000)])
+    assert [warning.metric for warning in warnings_of(engine)] == ["disk_percent"]

@@ -179,3 +179,12 @@ def test_short_or_ambiguous_input_is_refused(  # type: ignore[no-untyped-def]
     file.write_text(HEADER + "".join(f"{time},{time % 7}\n" for time in times))
     result = raftchaos("analytics", command, str(file), *options)
     assert (result.code, message in result.err) == (2, True), result.err
+
+
+def test_missing_weekends_do_not_move_a_weekly_pattern_into_the_trend(raftchaos, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]
+    dates = pd.bdate_range("2025-01-06", periods=100)
+    values = 100 + 20 * (dates.day_name() == "Friday") + np.random.default_rng(1).normal(size=100)
+    file = tmp_path / "workdays.csv"
+    file.write_text(HEADER + "".join(f"{date:%Y-%m-%d},{value}\n" for date, value in zip(dates, values, strict=True)))
+    decomposition = json.loads(raftchaos("analytics", "decompose", str(file), "-o", "json").out)["decomposition"]
+    assert np.ptp(decomposition["trend"]) < 3
