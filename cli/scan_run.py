@@ -87,8 +87,8 @@ def print_scan_notes(scan: Scan) -> None:
     """Print why the scan's task has no result, if it has none, and where the command's output is."""
     if scan.end_error is not None:
         print_note(f"note: {scan.end_error.message}")
-    if scan.jobs_error is not None:
-        print_note(f"error: {scan.jobs_error.message}")
+    if scan.workload_error is not None:
+        print_note(f"error: {scan.workload_error.message}")
     if scan.log_file is not None:
         print_note(f"The output of the command is in {scan.log_file}.")
 
@@ -120,5 +120,12 @@ def _describe_notice(notice: ScanNotice) -> str:
             return f"{request}: {detail}. In case the service is starting, retrying for at most {timeout_seconds:g} s."
         case plan.ApplicationIgnored(file):
             return f"note: the command does not start the application of {file}, so it is scanned as a test command."
+        case plan.PluginNotLoaded():
+            return (
+                "note: pytest did not load the scan's plug-in, so its fixtures get faults too. "
+                "Use a command that passes on PYTHONPATH and PYTEST_PLUGINS."
+            )
+        case plan.TeardownFailed(test):
+            return f"note: the teardown of {test} failed, and may have left data behind."
         case _:
             assert_never(notice)

@@ -197,8 +197,9 @@ def command(**values: Any) -> int:
     fail. Nothing has to be configured. Only servers on this machine get faults, unless you name others. Requests are
     sent many times, so use data that you can throw away.
 
-    Without requests, COMMAND is a test command, which is run again for each trial. Without COMMAND, the scan uses the
-    configured proxies of a service that is already running.
+    Without requests, COMMAND runs tests. With pytest, each test is a request, and fixtures get no faults. Any other
+    command is run again for each trial. Without COMMAND, the scan uses the configured proxies of a service that is
+    already running.
 
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.

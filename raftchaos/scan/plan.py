@@ -137,8 +137,22 @@ class ApplicationIgnored:
     file: Path
 
 
-ScanNotice = CaptureSkipped | StillWaitingForService | RequestStillFails | ApplicationIgnored
-"""Something that the user should know about the preparation of a scan."""
+@dataclass(frozen=True)
+class PluginNotLoaded:
+    """The command names pytest, but has not run the scan's plug-in. It is scanned as a whole."""
+
+
+@dataclass(frozen=True)
+class TeardownFailed:
+    """The fixtures of a test could not clean up, for example because a fault had broken their connection."""
+
+    test: str
+
+
+ScanNotice = (
+    CaptureSkipped | StillWaitingForService | RequestStillFails | ApplicationIgnored | PluginNotLoaded | TeardownFailed
+)
+"""Something that the user should know about the command or the service of a scan."""
 
 
 class StartProblem(StrEnum):

@@ -36,6 +36,7 @@ from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.plan import (
     ApplicationIgnored,
+    PluginNotLoaded,
     RequestStillFails,
     ScanNotice,
     ScanNotStarted,
@@ -48,7 +49,6 @@ from raftchaos.scan.progress import ScanEvent
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.report.summary import build_scan_report
-from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.http_service import (
@@ -60,7 +60,6 @@ from raftchaos.scan.targets.http_service import (
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.base import Workload
-from raftchaos.scan.workloads.command import CommandRequest
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.workloads.http.sources import (
@@ -72,6 +71,8 @@ from raftchaos.scan.workloads.http.sources import (
 from raftchaos.scan.workloads.jobs import JobWorkload
 from raftchaos.scan.workloads.producer import create_job_tracker
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from raftchaos.scan.workloads.suites.command import CommandSuite, SuiteFailed
+from raftchaos.scan.workloads.suites.pytest_suite import PytestSuite, is_pytest
 
 _WAITING_NOTICE_SECONDS: Final = 5.0
 """Most services are ready sooner, so that their users see no notice."""
@@ -91,8 +92,8 @@ class Scan:
         self.task_id = ""
         self.end_error: RaftchaosError | None = None
         """The reason why the task has no result, such as a halt. `result` is available all the same."""
-        self.jobs_error: RaftchaosError | None = None
-        """The failure of a worker's producer, or of its source of completions, that has ended the scan early."""
+        self.workload_error: RaftchaosError | None = None
+        """The failure of the tests, of a worker's producer or of its source of completions that has ended the scan."""
         self.request_names: list[str] = []
         """The names of the requests that work without faults."""
         self.log_file: Path | None = None
@@ -114,6 +115,8 @@ class Scan:
         self.failing_requests: list[ScannedRequest] = []
         self._proxies = DependencyProxies((), (), None)
         self._on_notice: Callable[[ScanNotice], None] = lambda _: None
+        self._suite: CommandSuite | PytestSuite | None = None
+        self._suite_cleanup = contextlib.AsyncExitStack()
         self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._origins = self._find_origins()
         create_http_requests(self._declared, self._application, plan.secret_dir)
@@ -165,6 +168,7 @@ class Scan:
             command = None
             if plan.command:
                 command = await stack.enter_async_context(ScannedCommand(client, plan, on_notice))
+                await stack.enter_async_context(self._suite_cleanup)
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
             if plan.is_dry_run:
@@ -180,11 +184,13 @@ class Scan:
             named_session = NamedSession(session, self._proxies, self._created_at)
             if plan.worker is None:
                 service = self._select_requests(await self._prepare(command))
-                settings = dataclasses.replace(plan.settings, startup_seconds=plan.start_timeout)
+                # The start of pytest is a part of a test's set-up, which has its own limit.
+                startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
+                settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
                 result = await self._run_engine(
                     session, RequestWorkload(named_session, service, settings, on_event), on_event
                 )
-                keeps_log = service.target is not None and bool(result.findings)
+                keeps_log = self._suite is None and service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
                 jobs = await stack.enter_async_context(create_job_tracker(plan.worker, command))
@@ -193,7 +199,7 @@ class Scan:
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
                 result = await self._run_engine(session, workload, on_event)
-                self.jobs_error = workload.error
+                self.workload_error = workload.error
                 keeps_log = bool(result.findings) or result.stopped_by is not None
             if command is not None and keeps_log:
                 self.log_file = command.keep_log()
@@ -226,11 +232,23 @@ class Scan:
         trials = asyncio.create_task(engine.run())
         try:
             await asyncio.wait([trials])
+            result = await self._verify_suite(trials.result())
         except asyncio.CancelledError:
             engine.cancel()
             await self._finish(session, await trials)
             raise
-        return await self._finish(session, trials.result())
+        return await self._finish(session, result)
+
+    async def _verify_suite(self, result: ScanResult) -> ScanResult:
+        """Run the tests once more without faults, since any trial may have left data behind that breaks them."""
+        if self._suite is None or result.stopped_by is Gap.CANCELED:
+            return result
+        try:
+            await self._suite.verify()
+        except SuiteFailed as failure:
+            self.workload_error = RaftchaosError(f"the tests no longer pass without faults: {failure}")
+            return replace(result, stopped_by=Gap.TESTS_FAIL)
+        return result
 
     async def _finish(self, session: ScanSession, result: ScanResult) -> ScanResult:
         self.result = replace(
@@ -295,20 +313,30 @@ class Scan:
         raise exited_error(command, exit_code, "; to scan tests, name no requests")
 
     async def _prepare_tests(self, command: ScannedCommand) -> Service:
-        request = CommandRequest(command)
-        budget_seconds = self._plan.settings.budget_seconds
-        outcome = await request.send(budget_seconds)
-        if not outcome.is_good:
-            ending = f"was still running after {budget_seconds:g} s"
-            if outcome.exit_code is not None:
-                ending = describe_exit(outcome.exit_code)
+        self._suite = await self._open_suite(command)
+        try:
+            service = await self._suite.run_without_faults()
+        except SuiteFailed as failure:
             raise ScanNotStarted.because(
                 StartProblem.TESTS_FAIL,
-                f"without any fault, the test command {ending}; {command.describe_output()}",
+                f"without any fault, {failure}",
                 hint="a test command must pass; if the command starts a service, name its requests with --url",
-            )
-        self.request_names = [request.name]
-        return Service([request])
+            ) from None
+        if is_pytest(command.arguments) and isinstance(self._suite, CommandSuite):
+            self._on_notice(PluginNotLoaded())
+        self.request_names = [request.name for request in service.requests]
+        self.skipped_requests += service.skipped_requests
+        return service
+
+    async def _open_suite(self, command: ScannedCommand) -> CommandSuite | PytestSuite:
+        budget_seconds = self._plan.settings.budget_seconds
+        if is_pytest(command.arguments):
+            suite = PytestSuite(command, budget_seconds, self._on_notice)
+            self._suite_cleanup.push_async_callback(suite.process.stop)
+            if await suite.collect(self._replay):
+                return suite
+            await suite.process.stop()
+        return CommandSuite(command, budget_seconds)
 
     async def _prepare_requests(self, command: ScannedCommand | None) -> list[HttpScanRequest]:
         """Wait for the service, send each request once, and return those that work."""

@@ -15,7 +15,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import Sends
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
 from raftchaos.scan.progress import ScanEvent, ServiceRestarting
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.targets.base import Target
@@ -61,6 +61,8 @@ class Health:
         self._may_have_opened_breaker = False
         self._is_broken = False
         self._restarts = 0
+        self._runs_tests = not any(request.is_concurrent for request in requests.values())
+        self._gap_if_broken = Gap.TESTS_FAIL if self._runs_tests else Gap.SERVICE_DOWN
         self.fatal_dependencies: set[str] = set()
         """The dependencies from whose faults the service is known not to recover."""
 
@@ -96,10 +98,11 @@ class Health:
         await self.find_damage(names)
         if not self._is_broken:
             return
-        if self._service is None or self._restarts >= _MAX_RESTARTS:
-            raise ScanStopped(Gap.SERVICE_DOWN)
+        if self._service is None or (self._restarts >= _MAX_RESTARTS and not self._runs_tests):
+            raise ScanStopped(self._gap_if_broken)
         self._restarts += 1
-        self._on_event(ServiceRestarting())
+        if not self._runs_tests:
+            self._on_event(ServiceRestarting())
         await self.restart()
         await self.wait_for_start(names)
 
@@ -122,11 +125,13 @@ class Health:
         for name in names:
             await self._requests[name].prepare()
             if not (await self._probe(name, self._knowledge.settings.startup_seconds, 1)).is_complete:
-                raise ScanStopped(Gap.SERVICE_DOWN)
+                raise ScanStopped(self._gap_if_broken)
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
-        if self._service is not None and self.fatal_dependencies & self._disturbances.get(name, set()):
+        # No check judges the recovery of tests, whose fixtures often keep a broken connection.
+        expects_damage = self._runs_tests or self.fatal_dependencies & self._disturbances.get(name, set())
+        if self._service is not None and expects_damage:
             return _KNOWN_DAMAGE_FACTOR * seconds
         has_breaker = self._may_have_opened_breaker and self._knowledge.profiles[name].is_concurrent
         return _CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
@@ -172,6 +177,7 @@ class Health:
         return recovery
 
     async def _send(self, profile: RequestProfile, timeout: float) -> Outcome:
+        await set_up_fixtures(self._requests[profile.name])
         async with Sends(self._tracer) as sends:
             send = sends.start(self._requests[profile.name], timeout)
             await sends.wait([send], math.inf)

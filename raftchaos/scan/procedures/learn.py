@@ -24,7 +24,7 @@ from raftchaos.scan.planning.learning import (
 )
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.in_flight import Sends
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
 from raftchaos.scan.progress import LearningStarted, ScanEvent
 from raftchaos.scan.tracer import Tracer, now
 
@@ -159,6 +159,7 @@ def _has_sporadic_dependency(
 
 
 async def _sample(request: ScanRequest, timeout: float, max_jitter_seconds: float, tracer: Tracer) -> Sample:
+    await set_up_fixtures(request)
     await tracer.watch(random.uniform(0.0, max_jitter_seconds))
     await tracer.refresh()
     tracer.forget()

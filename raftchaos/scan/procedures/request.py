@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from raftchaos.scan.history.outcomes import Outcome
 
@@ -36,3 +36,16 @@ class ScanRequest(Protocol):
         The first good response is the baseline for later ones; no fault is active at that time. A failure is an
         outcome, never an exception. If the call is canceled, it closes its connection or ends its processes.
         """
+
+
+@runtime_checkable
+class HasFixtures(Protocol):
+    """A request that needs a set-up before every single send. It is not concurrent."""
+
+    async def set_up(self) -> bool:
+        """Clean up after the previous send, and set up the next. Return False if that send is bound to fail."""
+
+
+async def set_up_fixtures(request: ScanRequest) -> bool:
+    """Set up a request's fixtures, if it has any, and return whether that succeeded. No fault may be active."""
+    return await request.set_up() if isinstance(request, HasFixtures) else True

@@ -9,6 +9,7 @@ from typing import Final
 
 from raftchaos.model.calls import CallOutcome
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, outage
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -18,7 +19,7 @@ from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.learn import WarmUp
-from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
 from raftchaos.scan.tracer import Tracer, now
 
 _LATE_CALL_SECONDS: Final = 0.1
@@ -95,6 +96,8 @@ class TrialRunner:
             await self._requests[trials[0].request].prepare()
         else:
             await self._health.ensure(dict.fromkeys(name for trial in trials for name in trial.requests))
+        if not await set_up_fixtures(self._requests[trials[0].request]):
+            raise ScanStopped(Gap.TESTS_FAIL)
         self._tracer.forget()
         for trial in trials:
             if trial.dependencies:
@@ -121,8 +124,8 @@ class TrialRunner:
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial
-        is_slow = not self._knowledge.profiles[trial.request].is_concurrent
-        if history.outcome.is_good and (is_slow or not trial.dependencies):
+        is_whole_command = not self._knowledge.profiles[trial.request].is_concurrent and not self._health.can_restart
+        if history.outcome.is_good and (is_whole_command or not trial.dependencies):
             self._health.note_success(trial.request)
             return Recovery()
         return await self._health.recover(trial.request)

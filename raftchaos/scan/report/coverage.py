@@ -39,7 +39,7 @@ _GAPS: Final = {
     Gap.ENCRYPTED: "TLS hides the calls. Turn it off for the scan, as with `sslmode=disable` for PostgreSQL",
     Gap.COLD_CALL: "the call is not made every time. Turn off the cache, or vary the request with `${unique}`",
     Gap.UNATTRIBUTED_CALL: "the calls may be background traffic. Stop pollers and other clients during the scan",
-    Gap.NOT_SAMPLED: "a test command gets these faults at only three calls. Name requests with `--url`",
+    Gap.NOT_SAMPLED: "a test gets these faults at only three calls, and at no connect. Name requests with `--url`",
     Gap.NOT_PLANNED: "the check planned nothing. Let its `plan` yield a trial or a reason",
     Gap.NO_OUTCOME: "the request was still waiting when the fault ended. Shorten its timeouts and retries",
     Gap.CALL_GONE: "the call no longer occurs. Scan again without `--replay`",
@@ -49,6 +49,8 @@ _GAPS: Final = {
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
+    Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
+    Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url`",
     Gap.NOT_REPEATABLE: (

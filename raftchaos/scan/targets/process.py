@@ -1,4 +1,4 @@
-"""The user's command during a scan: either the service, or a test command that is run again for each trial."""
+"""The user's command during a scan: either the service, or a test command."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import contextlib
 import os
 import signal
 import tempfile
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
 
@@ -61,6 +61,8 @@ class LoggedCommand:
         self.arguments = tuple(arguments)
         self._process: SupervisedProcess | None = None
         self._ca_files = ca_files
+        self._environment: dict[str, str] = {}
+        """The process keeps a reference to this, and reads it at each start."""
         self._keeps_log = False
         self._cleanup = contextlib.AsyncExitStack()
 
@@ -120,17 +122,19 @@ class LoggedCommand:
             return f"the command printed:{quoted_tail}"
         return f"the command's output is in {self.keep_log()}, and ends with:{quoted_tail}"
 
-    async def start(self) -> SupervisedProcess:
-        """Start the command, after stopping what is left of its previous instance.
+    async def start(self, variables: Mapping[str, str] | None = None) -> SupervisedProcess:
+        """Start the command with more environment variables, after stopping what is left of its previous instance.
 
         Raises:
             UsageError: The command does not exist or is not executable.
         """
+        self._environment.clear()
+        self._environment.update(os.environ, **(variables or {}))
         if self._process is not None:
             await self.stop()
             await self._process.start()
             return self._process
-        options = ProcessOptions(stdout=self._log, stderr=self._log, ca_files=self._ca_files)
+        options = ProcessOptions(self._environment, stdout=self._log, stderr=self._log, ca_files=self._ca_files)
         self._process = await self._start_first_instance(options)
         return self._process
 

@@ -1,4 +1,4 @@
-"""The workload of a service that answers requests. A test command counts as a single, slow request."""
+"""The workload of a service that answers requests. A test, or a whole test command, counts as a request."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import msgspec
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.scan.cases import Gap, NotApplicable, ScanStopped, Site
+from raftchaos.scan.cases import Exemption, Gap, NotApplicable, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -51,6 +51,14 @@ class Service:
     """Its process, if the scan has started it and may restart it."""
     warm_up: WarmUp = field(default_factory=WarmUp)
     skipped_requests: Sequence[SkippedRequest] = ()
+
+
+def _sends_repeatedly(item: Trial | Exemption) -> bool:
+    return isinstance(item, Trial) and (
+        item.preparation is Preparation.RECONNECT
+        or item.stage is Stage.HELD_CALL
+        or item.procedure in (Procedure.KEEP_SENDING, Procedure.SATURATE)
+    )
 
 
 class RequestWorkload(Workload[Check, Trial, History]):
@@ -103,6 +111,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
         call = profile.all_calls[key]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
         items = check.plan(profile, call, self._knowledge)
+        if not profile.is_concurrent:
+            # A second send would run fixtures under the faults.
+            items = [Gap.NOT_CONCURRENT if _sends_repeatedly(item) else item for item in items]
         return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 
     def _why_without_calls(self, site: Site) -> Gap:

@@ -5,7 +5,36 @@ from __future__ import annotations
 import asyncio
 
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.process import ScannedCommand
+from raftchaos.scan.workloads.requests import Service
+
+
+class SuiteFailed(Exception):
+    """A test fails although no fault is active. The message quotes its output, so it is never stored."""
+
+
+class CommandSuite:
+    """A test command that can only be run as a whole."""
+
+    def __init__(self, command: ScannedCommand, timeout: float) -> None:
+        self._command = command
+        self._timeout = timeout
+        self._request = CommandRequest(command)
+
+    async def run_without_faults(self) -> Service:
+        """Run the command once, and return it as a request. Raise `SuiteFailed` if it fails."""
+        await self.verify()
+        return Service([self._request])
+
+    async def verify(self) -> None:
+        """Run the command once, and raise `SuiteFailed` if it fails."""
+        outcome = await self._request.send(self._timeout)
+        if not outcome.is_good:
+            ending = f"was still running after {self._timeout:g} s"
+            if outcome.exit_code is not None:
+                ending = describe_exit(outcome.exit_code)
+            raise SuiteFailed(f"the test command {ending}; {self._command.describe_output()}")
 
 
 class CommandRequest:
