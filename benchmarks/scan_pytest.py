@@ -2,7 +2,8 @@
 
     python -m venv /tmp/suite && cd /tmp/suite
     bin/pip download --no-deps --no-binary django-redis django-redis==7.0.0 && tar xf django_redis-7.0.0.tar.gz
-    bin/pip install django==5.2.20 redis==8.2.1 pytest==9.2.0 pytest-cov pytest-mock pytest-xdist && cd -
+    bin/pip install django-redis==7.0.0 django==5.2.20 redis==8.2.1 typing_extensions msgpack
+    bin/pip install pytest==9.2.0 pytest-cov pytest-mock pytest-xdist && cd -
     python benchmarks/scan_pytest.py COMMIT /tmp/suite/bin/python /tmp/suite/django_redis-7.0.0
 
 Both scans run at the same time, each with its own Redis and peer. The time is that of the whole command, so it includes

@@ -387,3 +387,48 @@ def test_a_halt_also_reaches_a_scan_whose_peer_has_other_ports(project: Project)
     with waiting_scan(project):
         (address,) = re.findall(r"halted the scan at (\S+)", project.type("raftchaos halt 2>&1 || true"))
         assert address != project.peer_address
+
+
+SUITE_WITH_LEFTOVERS = """
+import contextlib, os, urllib.request, pytest
+
+def call(path):
+    urllib.request.urlopen(f"http://127.0.0.1:{os.environ['PORT']}/?{path}", timeout=0.5).close()
+
+def create_table():
+    os.mkdir("table")
+    call("create")
+    yield
+    call("drop")
+    os.rmdir("table")
+
+table = pytest.fixture(create_table, name="table")
+
+def test_reads(table): call("read")
+def test_computes(table): pass
+def test_later(): pytest.skip()
+def test_without_fixture(): list(create_table())
+"""
+
+
+def suite_command(project: Project, selection: str, *variables: str) -> list[str]:
+    (project.folder / "test_it.py").write_text(SUITE_WITH_LEFTOVERS)
+    variables += (f"PORT={project.dependency_port}", "PYTEST_ADDOPTS=", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
+    return ["env", *variables, sys.executable, "-m", "pytest", "--tb=line", "test_it.py", "-k", selection]
+
+
+def test_each_test_of_pytest_is_a_request_and_its_fixtures_get_no_fault(project: Project, peer: str) -> None:
+    result = project.scan(peer, "--", *suite_command(project, "not without_fixture"), code=0)["result"]
+    needs = {request["name"]: request["needs"][0]["need"] for request in result["requests"]}
+    assert needs == {"test_it.py::test_reads": "required", "test_it.py::test_computes": "unused"}
+    skipped = {case["site"]["request"] for case in result["cases"] if case.get("reason") == "test_skipped"}
+    assert skipped == {"test_it.py::test_later"}
+    assert not (project.folder / "table").exists()
+
+
+@pytest.mark.parametrize("variables", [(), ("PYTHONPATH=",)], ids=["single tests", "whole command"])
+def test_tests_that_a_trial_has_broken_are_quoted(project: Project, peer: str, variables: tuple[str, ...]) -> None:
+    report = project.scan(peer, "--timeout=1s", "--", *suite_command(project, "without_fixture", *variables), code=4)
+    assert report["result"]["stoppedBy"] == "tests_fail"
+    assert "FileExistsError" in project.errors.read_text()
+    assert ("did not load" in project.errors.read_text()) == bool(variables)

@@ -81,11 +81,18 @@ def test_a_scan_finds_nothing_in_the_repaired_shops(scan_all_shops: ScanAllShops
         assert expected <= {(entry.check, entry.site.request) for entry in result.passed}, shop.language
 
 
-def test_a_test_command_is_scanned(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    "runner", [("-m", "pytest"), ("-c", "import pytest; exit(pytest.main())")], ids=["pytest", "other"]
+)
+def test_a_test_command_is_scanned(tmp_path: Path, runner: tuple[str, str]) -> None:
     suite = shutil.copy(SOURCES / "checkout_suite.py", tmp_path / "test_checkout.py")
     with payments_api() as payments, running_peer(tmp_path) as peer:
         variables = ["PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", f"PAYMENTS_PORT={payments.server_port}"]
-        result = run_scan(peer, "--", "env", *variables, sys.executable, "-m", "pytest", "-q", "--tb=no", str(suite))
+        command = ["env", *variables, sys.executable, *runner, "-q", "--tb=no", str(suite)]
+        result = run_scan(peer, "--", *command)
+        for finding in result.findings:
+            replayed = run_scan(peer, f"--replay={finding.replay}", "--", *command)
+            assert [each.fingerprint for each in replayed.findings] == [finding.fingerprint]
 
     weaknesses = (
         Weakness("timeout", None, (PAYMENTS,), "http.client has no timeout"),
