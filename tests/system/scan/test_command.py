@@ -432,3 +432,12 @@ def test_tests_that_a_trial_has_broken_are_quoted(project: Project, peer: str, v
     assert report["result"]["stoppedBy"] == "tests_fail"
     assert "FileExistsError" in project.errors.read_text()
     assert ("did not load" in project.errors.read_text()) == bool(variables)
+
+
+def test_an_interrupted_scan_lets_pytest_tear_down(project: Project, peer: str) -> None:
+    with project.start_scan(peer, "--", *suite_command(project, "reads")) as scan:
+        wait_until(lambda: "Scanning 1 request" in project.errors.read_text(), 60, "the trials begin")
+        scan.send_signal(signal.SIGINT)
+        scan.communicate(timeout=60)
+    assert "Traceback" not in project.errors.read_text()
+    assert not (project.folder / "table").exists()

@@ -116,8 +116,9 @@ class PhaseRunner:
         else:
             self._call_on_command(lambda: self._run_phase(item, "call"))
         # pytest keeps the fixtures of `nextitem` and its ancestors, but a repetition needs new ones of its own.
-        next_item = self._items.get(self._command.get("test", ""))
-        if self._run_phase(item, "teardown", nextitem=item.parent if next_item is item else next_item) != _PASSED:
+        next_id = self._command.get("test", "")
+        next_node = item.parent if next_id == item.nodeid else self._items.get(next_id)
+        if self._run_phase(item, "teardown", nextitem=next_node) != _PASSED:
             self._failed_teardown = item.nodeid
         return True
 
