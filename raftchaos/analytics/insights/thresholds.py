@@ -30,7 +30,7 @@ _TRAFFIC_CHANGE_SECONDS: Final = 3600
 
 @dataclass(frozen=True)
 class Baseline:
-    """What is usual for a metric, and its limits, in the metric's unit."""
+    """The usual range and the limits of a metric, in the metric's unit."""
 
     usual: float
     low: float
