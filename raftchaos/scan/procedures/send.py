@@ -78,11 +78,15 @@ class TrialRunner:
             await held_calls.run(trials)
         await self._tracer.watch(grace_seconds)
         recoveries: dict[str, Recovery] = {}
-        for key, history in held_calls.histories.items():
+        for key, history in list(held_calls.histories.items()):
             request = history.trial.request
             if request not in recoveries and all(recovery.is_complete for recovery in recoveries.values()):
                 recoveries[request] = await self._recover(history)
-            held_calls.histories[key] = replace(history, recovery=recoveries.get(request, Recovery()))
+            if request in recoveries:
+                held_calls.histories[key] = replace(history, recovery=recoveries[request])
+            else:  # The service is already broken, perhaps by this very trial.
+                del held_calls.histories[key]
+                held_calls.disturbed.append(history.trial)
         if len(trials) > 1 and self._health.exit_code() is not None:
             # Any of the trials may have ended the service, and with it the requests of the others.
             held_calls.histories.clear()

@@ -346,6 +346,42 @@ async def test_a_swallowed_error_whose_reproduction_misses_the_call_has_not_pass
     assert ("swallowed_error", "POST /orders", "a") not in passed(result)
 
 
+class BreakableService:
+    """A service whose handlers can break it until it is restarted."""
+
+    is_broken = False
+
+    def exit_code(self) -> int | None:
+        return None
+
+    async def restart(self) -> None:
+        self.is_broken = False
+
+
+@pytest.mark.parametrize("culprit", ["a", "b"])
+async def test_each_of_the_overlapping_trials_has_its_recovery_measured(
+    dependencies: Dependencies, culprit: str
+) -> None:
+    service = BreakableService()
+
+    def endpoint(name: str) -> Endpoint:
+        async def handle() -> int:
+            try:
+                is_good = await asyncio.wait_for(dependencies.call(name, timeout=None), 0.8)
+            except TimeoutError:
+                service.is_broken |= name == culprit
+                return 503
+            return 200 if is_good and not service.is_broken else 503
+
+        return Endpoint(f"GET /{name}", handle)
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(
+        dependencies, [endpoint("a"), endpoint("b")], service, ScanSettings(1.0, 0.3), checks
+    ).run()
+    assert fingerprints(result) == {f"recovery:{culprit}:never_recovered"}
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
