@@ -14,7 +14,7 @@ from raftchaos.model.calls import CallKind, CallOutcome
 from raftchaos.records.record import Count, Finite, Integer, Text
 from raftchaos.report import fixes
 from raftchaos.report.text import count_of, format_duration
-from raftchaos.scan.cases import Gap
+from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -38,7 +38,10 @@ _MIN_FAILED_REQUESTS: Final = 3
 _GRACE_FACTOR: Final = 1.5
 _GRACE_MARGIN_SECONDS: Final = 0.5
 """These two allow for a backoff that has jitter, or that grows from one failure to the next."""
-
+STILL_RECONNECTING: Final = NotTested(
+    "still_reconnecting",
+    "requests were still failing when the time was up, while the service replaced its silent connections",
+)
 
 _CAUSES: Final = {
     "never_reconnected": "no new connection",
@@ -127,12 +130,14 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
         )
         return Weakness(Severity.HIGH, evidence, "never_recovered")
+    judgment: Judgment = None
     if history.trial.procedure is Procedure.KEEP_SENDING and not history.outcome.is_good:
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]
         if not any(call.kind is CallKind.CONNECT or call.outcome is CallOutcome.CLIENT_CLOSED for call in calls):
             evidence = NeverRecovered(history.failed_sends, history.seconds, history.outcome, fault_type=fault_type)
             return Weakness(Severity.HIGH, evidence, "half_open")
+        judgment = STILL_RECONNECTING
     if recovery.last_failure is not None and recovery.failed_requests >= _MIN_FAILED_REQUESTS:
         return Weakness(
             Severity.LOW,
@@ -142,7 +147,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             "later_requests_failed",
             grace_seconds=_GRACE_FACTOR * recovery.seconds + _GRACE_MARGIN_SECONDS,
         )
-    return None
+    return judgment
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -109,7 +109,9 @@ def test_a_client_that_keeps_a_silent_connection_must_replace_it(calls, is_stuck
     knowledge.remember(History(planned(timeout, CART)[0], bad(), 1.0, took_effect=True, has_pending_call=True))
     assert trial in planned(recovery, CART, knowledge)
     result = evidence(recovery, CART, trial, bad(), 10.0, calls=calls, failed_sends=9)
-    assert result == (recovery.NeverRecovered(9, 10.0, bad(), fault_type="half_open") if is_stuck else None)
+    assert result == (
+        recovery.NeverRecovered(9, 10.0, bad(), fault_type="half_open") if is_stuck else recovery.STILL_RECONNECTING
+    )
 
 
 def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
