@@ -73,7 +73,8 @@ class ReplayAgenda(Agenda):
     """Hands out the trial of one finding.
 
     Some trials are planned only after others, and a fix may make a trial unnecessary. While no check plans the replayed
-    trial, the trials that could lead to it therefore run, and the check's present plan for its site decides.
+    trial, the trials that could lead to it therefore run. They can show the finding again, but the replay passes only
+    by its own trial, or if the check no longer applies.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class ReplayAgenda(Agenda):
     ) -> None:
         super().__init__(workload, checks, coverage)
         self._replay = replay
+        self._has_found_trial = False
         (self._check,) = (check for check in checks if check.name == replay.check)
 
     def plan(self) -> None:
@@ -90,8 +92,10 @@ class ReplayAgenda(Agenda):
             trial for trial in self._workload.exploratory_trials() if replay.selects_request(trial.site.request)
         ]
         nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
-        replayed = next(filter(replay.selects_trial, [*nearby, *exploratory]), None)
+        conditional = [trial for site in sites for trial in self._workload.conditional_trials(site)]
+        replayed = next(filter(replay.selects_trial, [*nearby, *exploratory, *conditional]), None)
         if replayed is not None:
+            self._has_found_trial = True
             if self._check.compares_trials:
                 self._add(_trials_among(item for site in sites for item in self._ask(self._check, site)))
             self._open_case(self._check, replayed.site, [replayed])
@@ -111,7 +115,7 @@ class ReplayAgenda(Agenda):
         gap = None
         if not result.cases:
             gap = Gap.CALL_GONE
-        elif result.not_tested and not result.findings:
+        elif not result.findings and (result.not_tested or (result.passed and not self._has_found_trial)):
             gap = Gap.UNDECIDED_REPLAY
         return msgspec.structs.replace(result, is_replay=True, stopped_by=result.stopped_by or gap)
 

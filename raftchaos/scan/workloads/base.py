@@ -60,6 +60,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return the trials that run whatever the checks are, because they may reveal further sites."""
         return ()
 
+    def conditional_trials(self, site: Site) -> Iterable[TrialT]:
+        """Return the trials that checks plan only if measurements give a reason. A replay needs no such reason."""
+        return ()
+
     def next_batch(self, pending: Sequence[TrialT]) -> Sequence[TrialT]:
         """Choose the next trial, or several that can run at the same time."""
         return pending[:1]

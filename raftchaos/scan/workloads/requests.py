@@ -16,7 +16,7 @@ from raftchaos.scan.cases import Exemption, Gap, NotApplicable, ScanStopped, Sit
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Occurrence
 from raftchaos.scan.planning.schedule import Schedule
@@ -127,6 +127,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return [
             trial for profile in self._knowledge.working_profiles for trial in matrix.plan(profile, self._knowledge)
         ]
+
+    def conditional_trials(self, site: Site) -> Iterable[Trial]:
+        profile = self._knowledge.profiles[site.request]
+        return [faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
     def next_batch(self, pending: Sequence[Trial]) -> Sequence[Trial]:
         return self._schedule.next_batch(pending)

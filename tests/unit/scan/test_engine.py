@@ -34,6 +34,7 @@ from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.check import BaseCheck, Check, CheckError
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.planning.faults import hang
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import health, in_flight, learn, send
 from raftchaos.scan.procedures.learn import Period, WarmUp
@@ -47,6 +48,7 @@ from raftchaos.scan.targets.base import Target
 from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.workloads import requests
 from raftchaos.scan.workloads.requests import RequestWorkload, Service
+from tests.support.scan_traces import profile
 from tests.support.services.ok_service import ok_service
 from tests.support.virtual_time import VirtualClock
 
@@ -380,6 +382,28 @@ async def test_each_of_the_overlapping_trials_has_its_recovery_measured(
         dependencies, [endpoint("a"), endpoint("b")], service, ScanSettings(1.0, 0.3), checks
     ).run()
     assert fingerprints(result) == {f"recovery:{culprit}:never_recovered"}
+
+
+async def test_a_replay_runs_its_trial_even_if_no_measurement_calls_for_it(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        for _ in range(8):
+            with contextlib.suppress(TimeoutError):
+                return 200 if await asyncio.wait_for(dependencies.call("a", timeout=None), 0.4) else 503
+        return 503
+
+    trial = hang(profile("GET /cart", []), "a")
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], replay=Replay.of("timeout", trial)).run()
+    assert (fingerprints(result), result.trials) == ({"timeout:a"}, 1)
+
+
+async def test_a_replay_does_not_pass_by_other_trials_than_its_own(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a") else 503
+
+    unknown_trial = dataclasses.replace(hang(profile("GET /cart", []), "a"), faults=())
+    replay = Replay.of("timeout", unknown_trial)
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], replay=replay).run()
+    assert result.stopped_by is Gap.UNDECIDED_REPLAY
 
 
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
