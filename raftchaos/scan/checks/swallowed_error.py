@@ -12,6 +12,7 @@ These signs are guesses, so a write that is lost without any of them counts as n
 
 from __future__ import annotations
 
+from collections import Counter
 from http import HTTPStatus
 from typing import Final
 
@@ -94,7 +95,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     for final_call, writes in transactions(history.calls):
         if final_call.fault_ids:
             failed_keys.update(map(call_key, writes))
-    if failed_keys <= stored_keys | {call_key(call) for call in history.calls if not may_write(call)}:
+    missing_writes = Counter(map(call_key, normal_writes)) - Counter(map(call_key, stored))
+    complete_keys = stored_keys - missing_writes.keys()
+    if failed_keys <= complete_keys | {call_key(call) for call in history.calls if not may_write(call)}:
         return None  # A retry has succeeded.
     if not stored_keys <= set(map(call_key, normal_writes)) | profile.occasional_calls:
         return MAY_BE_BEST_EFFORT  # The service may have written somewhere else instead, such as a queue of retries.

@@ -209,6 +209,7 @@ def test_tls_is_named_if_it_hides_the_writes(check):
             id="last seen",
         ),
         pytest.param([sql("INSERT orders")], [sql("INSERT orders", **RESET), sql("INSERT orders")], None, id="retried"),
+        pytest.param(transaction() * 2, transaction(**RESET) + transaction(), UNDECIDED, id="one of two"),
         pytest.param([charge()], [charge(**RESET), call("redis", "LPUSH")], UNDECIDED, id="queued instead"),
         pytest.param(
             [sql("INSERT orders"), call("redis", "HSET")],
