@@ -253,7 +253,7 @@ class Engine:
             started_at = now()
             repetition = await self._workload.repeat(history, weakness.grace_seconds)
             judgment = self._judge(check, repetition)
-            if judgment is None and repetition.took_effect:
+            if judgment is None and repetition.gap is None:
                 return _Reproduction.REFUTED
             if not isinstance(judgment, Weakness) or judgment.cause != weakness.cause:
                 return _Reproduction.INCONCLUSIVE

@@ -239,10 +239,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
             grace_seconds = max(grace_seconds, _LATE_EXIT_SECONDS)
         with self._blaming_last_trial():
             for _ in range(_MAX_ATTEMPTS):
+                dropped_calls = self.tracer.dropped_calls
                 repetition = await self._runner.run(history.trial, grace_seconds)
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
-        return repetition
+        return replace(repetition, has_all_calls=self.tracer.dropped_calls == dropped_calls)
 
     def kind_of(self, trial: Trial) -> Stage:
         return trial.stage

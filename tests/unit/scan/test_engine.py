@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand, ScanSession
-from raftchaos.model.api.scan_report import Need
+from raftchaos.model.api.scan_report import Need, Severity
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.model.validation.trial_faults import parse_trial_fault
@@ -31,9 +31,10 @@ from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan import engine, tracer
 from raftchaos.scan.cases import Gap, Site
-from raftchaos.scan.check import BaseCheck, Check, CheckError
+from raftchaos.scan.check import BaseCheck, Check, CheckError, Evidence, Weakness
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.faults import hang
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import health, in_flight, learn, send
@@ -404,6 +405,27 @@ async def test_a_replay_does_not_pass_by_other_trials_than_its_own(dependencies:
     replay = Replay.of("timeout", unknown_trial)
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], replay=replay).run()
     assert result.stopped_by is Gap.UNDECIDED_REPLAY
+
+
+async def test_a_repetition_with_dropped_calls_refutes_nothing(dependencies: Dependencies) -> None:
+    has_seen_weakness = False
+
+    async def cart() -> int:
+        if has_seen_weakness:
+            workload.tracer.dropped_calls += 1
+        return 200 if await dependencies.call("a") else 503
+
+    def judge(history: History, *_: object) -> Weakness | None:
+        nonlocal has_seen_weakness
+        if has_seen_weakness or not history.trial.has_fault("blackhole"):
+            return None
+        has_seen_weakness = True
+        return Weakness(Severity.LOW, Evidence(), grace_seconds=0.1)
+
+    check = dataclasses.replace(select_checks(Check, only=["timeout"]).checks[0], judge=judge)
+    workload = RequestWorkload(dependencies, Service([Endpoint("GET /cart", cart)]), SETTINGS)
+    result = await Engine(workload, [check], SETTINGS.budget_seconds).run()
+    assert Gap.NOT_REPRODUCED in {case.reason for case in result.cases}
 
 
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
