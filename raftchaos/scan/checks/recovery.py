@@ -79,6 +79,8 @@ class NeverRecovered(_Aftermath, frozen=True, tag="never_recovered"):
     failed_requests: Count
     waited_seconds: Finite
     outcome: Outcome
+    damaged_request: Text = ""
+    """The request, if it may differ from that of the trial."""
 
 
 class ServiceExited(_Aftermath, frozen=True, tag="service_exited"):
@@ -124,10 +126,16 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         if recovery.seconds < knowledge.settings.recovery_seconds:
             return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
         if recovery.succeeds or recovery.last_failure is None:
-            evidence = NeverRecovered(0, recovery.seconds, profile.outcome, fault_type=fault_type)
+            evidence = NeverRecovered(
+                0, recovery.seconds, profile.outcome, recovery.damaged_request, fault_type=fault_type
+            )
             return Weakness(Severity.MEDIUM, evidence, "never_reconnected")
         evidence = NeverRecovered(
-            recovery.failed_requests, recovery.seconds, recovery.last_failure, fault_type=fault_type
+            recovery.failed_requests,
+            recovery.seconds,
+            recovery.last_failure,
+            recovery.damaged_request,
+            fault_type=fault_type,
         )
         return Weakness(Severity.HIGH, evidence, "never_recovered")
     judgment: Judgment = None
@@ -164,6 +172,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
             text=f"After {fault} during {request}, the service {describe_exit(evidence.exit_code)}.",
             fix=paragraph(fixes.keep_running(name), client.exit),
         )
+    if isinstance(evidence, NeverRecovered) and evidence.damaged_request:
+        fault += f" during {request}"
+        request = request_label(evidence.damaged_request)
     fix = paragraph(fixes.reconnect(name), client.reconnect)
     if evidence.fault_type == "half_open":  # Only a timeout reveals that a connection has gone silent.
         fix = paragraph(
@@ -197,4 +208,5 @@ CHECK = Check(
     judge=judge,
     describe=describe,
     judges_aftermath=True,
+    compares_requests=True,
 )

@@ -33,6 +33,8 @@ class Recovery:
     exit_code: int | None = None
     is_late: bool = False
     """Whether the damage was noticed only after the service had seemed to recover."""
+    damaged_request: str = ""
+    """The request that was found broken later. It need not be that of the trial."""
 
     @property
     def is_complete(self) -> bool:

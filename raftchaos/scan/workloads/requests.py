@@ -15,7 +15,7 @@ from raftchaos.errors import FaultRefused, UsageError
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Occurrence
@@ -198,16 +198,25 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return
         if not upcoming and self._health.can_restart:
             await self.tracer.wait_until(lambda: self._health.exit_code() is not None, _LATE_EXIT_SECONDS)
-        damage = await self._health.find_damage(name for trial in upcoming or [last.trial] for name in trial.requests)
+        names = [name for trial in upcoming or [last.trial] for name in trial.requests]
+        if not upcoming:
+            names += [profile.name for profile in self._knowledge.working_profiles if profile.is_concurrent]
+        damage = await self._health.find_damage(names)
         if damage is None:
             return
         name, recovery = damage
         if recovery.exit_code is not None:
             self._last_history = replace(last, recovery=replace(recovery, is_late=True))
             self._revisions.append(self._last_history)
-        elif self._knowledge.profiles[name].may_use(last.trial.dependency):
-            # The request's own trials are in a better position to show this, if the service can be restarted for them.
-            self._last_history = replace(last, trial=replace(last.trial, request=name), recovery=recovery)
+        elif self._health.can_restart or self._knowledge.profiles[name].may_use(last.trial.dependency):
+            self._last_history = replace(last, recovery=replace(recovery, damaged_request=name))
+            self._revisions.append(self._last_history)
+
+    async def _probe_damaged_request(self, history: History) -> Recovery | None:
+        """Send the request that was found broken after a trial, and return how it fares if it is broken again."""
+        name = history.recovery.damaged_request
+        damage = await self._health.find_damage([name]) if name else None
+        return None if damage is None else replace(damage[1], damaged_request=name)
 
     @contextlib.contextmanager
     def _blaming_last_trial(self) -> Iterator[None]:
@@ -232,6 +241,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def passes_control(self, history: History) -> bool:
         with self._blaming_last_trial():
             control = await self._runner.run(replace(history.trial, faults=()))
+        if await self._probe_damaged_request(history) is not None:
+            return False
         return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
 
     async def repeat(self, history: History, grace_seconds: float) -> History:
@@ -243,7 +254,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 repetition = await self._runner.run(history.trial, grace_seconds)
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
-        return replace(repetition, has_all_calls=self.tracer.dropped_calls == dropped_calls)
+        recovery = await self._probe_damaged_request(history) or repetition.recovery
+        return replace(repetition, recovery=recovery, has_all_calls=self.tracer.dropped_calls == dropped_calls)
 
     def kind_of(self, trial: Trial) -> Stage:
         return trial.stage

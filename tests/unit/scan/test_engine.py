@@ -428,6 +428,30 @@ async def test_a_repetition_with_dropped_calls_refutes_nothing(dependencies: Dep
     assert Gap.NOT_REPRODUCED in {case.reason for case in result.cases}
 
 
+@pytest.mark.parametrize("can_restart", [True, False])
+async def test_damage_to_another_request_is_found_and_replayed(dependencies: Dependencies, can_restart: bool) -> None:
+    service = BreakableService()
+
+    async def culprit() -> int:
+        if await dependencies.call("a"):
+            return 200
+        service.is_broken = True
+        return 503
+
+    async def victim() -> int:
+        return 200 if not service.is_broken and await dependencies.call("a", query="/other") else 503
+
+    endpoints = [Endpoint("GET /culprit", culprit), Endpoint("GET /victim", victim)]
+    target = service if can_restart else None
+    checks = select_checks(Check, only=["recovery"]).checks
+    (finding,) = (await engine_for(dependencies, endpoints, target, checks=checks).run()).findings
+    assert (finding.site.request, finding.evidence.damaged_request) == ("GET /culprit", "GET /victim")
+
+    await service.restart()
+    replayed = await engine_for(dependencies, endpoints, target, replay=Replay.parse(finding.replay)).run()
+    assert fingerprints(replayed) == {"recovery:a:never_recovered"}
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
