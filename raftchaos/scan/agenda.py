@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
-from raftchaos.scan.check import BaseCheck, errors_of
+from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.coverage import Coverage
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import ScanResult
@@ -53,8 +53,7 @@ class Agenda:
         return result
 
     def _ask(self, check: BaseCheck, site: Site) -> list[AnyTrial | Exemption]:
-        with errors_of(check):
-            return list(self._workload.plan(check, site))
+        return self._coverage.errors.call(check, lambda: list(self._workload.plan(check, site)), [Gap.CHECK_FAILED])
 
     def _open_case(self, check: BaseCheck, site: Site, items: Sequence[AnyTrial | Exemption]) -> None:
         self._coverage.plan(check.name, site, items)

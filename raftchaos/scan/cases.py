@@ -89,6 +89,8 @@ class Gap(StrEnum):
     """The producer failed, or the jobs that are done could not be read."""
     UNDECIDED_REPLAY = "undecided_replay"
     """The trial of a replay has neither passed nor failed."""
+    CHECK_FAILED = "check_failed"
+    """The code of a check has raised an exception."""
     OUT_OF_TIME = "out_of_time"
     CANCELED = "canceled"
     """The user interrupted the scan, or its task was canceled or halted."""

@@ -5,12 +5,11 @@ A check consists of pure functions. The engine runs its trials, reproduces its w
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable, Iterable, Iterator
+import logging
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, TypeVar
 
-from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.records.record import Record
 from raftchaos.scan.cases import Exemption, NotApplicable
@@ -21,6 +20,11 @@ from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
+
+log = logging.getLogger(__name__)
+
+_Result = TypeVar("_Result")
+_Fallback = TypeVar("_Fallback")
 
 
 class Evidence(Record, frozen=True, tag_field="code", tag=True):
@@ -85,22 +89,21 @@ class JobCheck(BaseCheck):
     judges_aftermath: bool = True
 
 
-class CheckError(RaftchaosError):
-    """The code of a check has raised an exception."""
+class CheckErrors:
+    """Keeps the exceptions of checks, which may be the user's own, from ending a scan and losing its findings."""
 
-    spec = UsageError.spec
+    def __init__(self) -> None:
+        self.failed_checks: set[str] = set()
 
-
-@contextlib.contextmanager
-def errors_of(check: BaseCheck) -> Iterator[None]:
-    """Turn any exception within the block into a `CheckError`, because the check may be the user's own."""
-    try:
-        yield
-    except Exception as error:
-        raise CheckError(
-            f"the check {check.name} raised {type(error).__name__}: {error}",
-            hint=f"correct the check, or leave it out with --skip-check {check.name}",
-        ) from error
+    def call(self, check: BaseCheck, function: Callable[[], _Result], fallback: _Fallback) -> _Result | _Fallback:
+        """Run code of a check, and return `fallback` if it raises. The first exception of each check is logged."""
+        try:
+            return function()
+        except Exception:
+            if check.name not in self.failed_checks:
+                log.exception("The check %s raised an exception.", check.name)
+            self.failed_checks.add(check.name)
+            return fallback
 
 
 WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 
 from raftchaos.model.api.scan_report import CaseStatus, Severity
 from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
-from raftchaos.scan.check import BaseCheck, Judgment, Weakness, errors_of
+from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.results import Dependency, Finding
+from raftchaos.scan.results import Dependency, Description, Finding
 
 
 def fingerprint(check: str, trial: AnyTrial, weakness: Weakness) -> str:
@@ -41,6 +41,7 @@ class Coverage:
     """Collects plans and judgments, and derives the cases and the findings from them."""
 
     def __init__(self) -> None:
+        self.errors = CheckErrors()
         self._plans: defaultdict[tuple[str, Site], _CasePlan] = defaultdict(_CasePlan)
         self._judgments: dict[tuple[str, bytes], Exemption | None] = {}
         self._sightings: defaultdict[tuple[str, bytes], dict[str, _Sighting]] = defaultdict(dict)
@@ -94,7 +95,7 @@ class Coverage:
         for sightings in self._sightings.values():
             for key, sighting in sightings.items():
                 by_fingerprint[key].append(sighting)
-        findings = [_finding(sightings, dependencies) for sightings in by_fingerprint.values()]
+        findings = [_finding(sightings, dependencies, self.errors) for sightings in by_fingerprint.values()]
         return tuple(sorted(findings, key=lambda finding: list(Severity).index(finding.severity)))
 
     def cases(self, unfinished: Gap = Gap.CANCELED) -> tuple[Case, ...]:
@@ -121,7 +122,7 @@ class Coverage:
         return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
 
 
-def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency]) -> Finding:
+def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency], errors: CheckErrors) -> Finding:
     check, trial, weakness = sightings[0]
     finding = Finding(
         fingerprint=fingerprint(check.name, trial, weakness),
@@ -135,5 +136,5 @@ def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency])
     )
     by_name = {dependency.name: dependency for dependency in dependencies}
     dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))
-    with errors_of(check):
-        return replace(finding, description=check.describe(finding, dependency))
+    fallback = Description(finding.fingerprint, check.summary, "Correct the check's `describe`, which has failed.")
+    return replace(finding, description=errors.call(check, lambda: check.describe(finding, dependency), fallback))

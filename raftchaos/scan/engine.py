@@ -17,7 +17,7 @@ from raftchaos.errors import FaultRefused, ScanEnded, UsageError
 from raftchaos.model.api.scan_report import CaseStatus
 from raftchaos.scan.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
-from raftchaos.scan.check import BaseCheck, Judgment, Weakness, errors_of
+from raftchaos.scan.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.coverage import Coverage, fingerprint
 from raftchaos.scan.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.replay import Replay
@@ -86,9 +86,12 @@ class Engine:
         self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
         cases = self._coverage.cases(stopped_by or Gap.CANCELED)
         dependencies = self._workload.dependencies()
+        findings = self._coverage.findings(dependencies)
+        if stopped_by is None and self._coverage.errors.failed_checks:
+            stopped_by = Gap.CHECK_FAILED
         result = ScanResult(
             dependencies=dependencies,
-            findings=self._coverage.findings(dependencies),
+            findings=findings,
             cases=cases,
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
@@ -205,8 +208,7 @@ class Engine:
             self._record(check, history, judgment)
 
     def _judge(self, check: BaseCheck, history: AnyHistory) -> Judgment:
-        with errors_of(check):
-            return self._workload.judge(check, history)
+        return self._coverage.errors.call(check, lambda: self._workload.judge(check, history), Gap.CHECK_FAILED)
 
     def _record(self, check: BaseCheck, history: AnyHistory, judgment: Judgment) -> None:
         if not isinstance(judgment, Weakness):

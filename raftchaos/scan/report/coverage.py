@@ -66,6 +66,7 @@ _GAPS: Final = {
     Gap.TOO_FEW_RESETS: "the worker reconnects too slowly for more than 20 resets in a row",
     Gap.FAILS_WITHOUT_FAULT: "the worker or its jobs failed, although the fault had no effect",
     Gap.CANNOT_COUNT_JOBS: "jobs could no longer be enqueued or counted",
+    Gap.CHECK_FAILED: "the check raised an exception. Correct it, or leave it out with `--skip-check`",
     Gap.OUT_OF_TIME: "the time was up. Raise `--max-duration`",
     Gap.CANCELED: "the scan was stopped",
 }

@@ -31,6 +31,7 @@ from raftchaos.scan.report.workers import trial_table
 from raftchaos.scan.results import Finding, ReportWithResult, ScanResult
 
 _EARLY_ENDINGS: Final = {
+    Gap.CHECK_FAILED: "is incomplete, because a check raised an exception",
     Gap.OUT_OF_TIME: "ran out of time",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",

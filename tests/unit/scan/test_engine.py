@@ -31,7 +31,7 @@ from raftchaos.proxy.runtime import data_plane, timers
 from raftchaos.proxy.runtime.data_plane import DataPlane
 from raftchaos.scan import engine, tracer
 from raftchaos.scan.cases import Gap, Site
-from raftchaos.scan.check import BaseCheck, Check, CheckError, Evidence, Weakness
+from raftchaos.scan.check import BaseCheck, Check, Evidence, Weakness
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
@@ -583,12 +583,19 @@ async def test_a_slow_error_is_awaited_and_a_users_check_can_report_it(dependenc
     assert result.requests[0].needs[0].outcome.status == 503
 
 
-async def test_an_error_in_a_check_names_it(dependencies: Dependencies) -> None:
-    check = dataclasses.replace(select_checks(Check, only=["timeout"]).checks[0], name="mine", judge=lambda: None)
-    with pytest.raises(CheckError, match="mine"):
-        await engine_for(
-            dependencies, [Endpoint("GET /cart", CachingService(dependencies).handle)], checks=[check]
-        ).run()
+@pytest.mark.parametrize("function", ["plan", "judge", "describe"])
+async def test_an_error_in_a_check_names_it_and_loses_no_finding(
+    dependencies: Dependencies, caplog: pytest.LogCaptureFixture, function: str
+) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout=None) else 503
+
+    (timeout,) = select_checks(Check, only=["timeout"]).checks
+    broken = dataclasses.replace(timeout, name="mine", **{function: lambda: None})
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=[broken, timeout]).run()
+    assert "timeout:a" in fingerprints(result)
+    assert result.stopped_by is Gap.CHECK_FAILED
+    assert caplog.text.count("The check mine raised") == 1
     assert dependencies.faults == ()
 
 
