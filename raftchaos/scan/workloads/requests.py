@@ -12,7 +12,7 @@ import msgspec
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.scan.cases import Exemption, Gap, NotApplicable, ScanStopped, Site
+from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
@@ -40,6 +40,10 @@ _COLD_TRIALS_SECONDS: Final = 15.0
 """The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
 _MAX_LISTED_CALLS: Final = 50
 _UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
+_MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
+_MAY_BE_CACHED: Final = NotTested(
+    "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service"
+)
 
 
 @dataclass(frozen=True)
@@ -98,9 +102,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def sites(self) -> Iterable[Site]:
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
         calls = [Site(name, *key) for name, profile in working.items() for key in profile.all_calls]
-        unknown_requests = [Site(name) for name in self._requests if name not in working]
+        without_calls = [Site(name) for name in self._requests if name not in working or not working[name].all_calls]
         unused = sorted(self.tracer.clients.keys() - {site.dependency for site in calls}) if working else []
-        return [*calls, *unknown_requests, *(Site(dependency=name) for name in unused), *self._gaps]
+        return [*calls, *without_calls, *(Site(dependency=name) for name in unused), *self._gaps]
 
     def plan(self, check: Check, site: Site) -> Plan:
         if not site.call:
@@ -116,12 +120,16 @@ class RequestWorkload(Workload[Check, Trial, History]):
             items = [Gap.NOT_CONCURRENT if _sends_repeatedly(item) else item for item in items]
         return [item if gap is None or isinstance(item, NotApplicable) else gap for item in items]
 
-    def _why_without_calls(self, site: Site) -> Gap:
+    def _why_without_calls(self, site: Site) -> Exemption:
         if site in self._gaps:
             return self._gaps[site]
         if site.dependency:
             return Gap.NO_CALLS
-        return Gap.REQUEST_FAILS if site.request in self._knowledge.profiles else Gap.CANCELED
+        if site.request not in self._knowledge.profiles:
+            return Gap.CANCELED
+        if not self._knowledge.profiles[site.request].outcome.is_good:
+            return Gap.REQUEST_FAILS
+        return _MAKES_NO_CALL if self._health.can_restart else _MAY_BE_CACHED
 
     def exploratory_trials(self) -> Iterable[Trial]:
         return [

@@ -452,6 +452,17 @@ async def test_damage_to_another_request_is_found_and_replayed(dependencies: Dep
     assert fingerprints(replayed) == {"recovery:a:never_recovered"}
 
 
+@pytest.mark.parametrize(("target", "reason"), [(None, "may_be_cached"), (BreakableService(), "makes_no_call")])
+async def test_a_request_without_calls_has_cases(
+    dependencies: Dependencies, target: Target | None, reason: str
+) -> None:
+    async def cached() -> int:
+        return 200
+
+    result = await engine_for(dependencies, [Endpoint("GET /cached", cached)], target).run()
+    assert {case.reason for case in result.cases if case.site.request} == {reason}
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
