@@ -28,6 +28,14 @@ _SESSION_CONTROL: Final = re.compile(
     rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b"  # A rollback to a savepoint does not end the transaction.
 )
 _WRITING_SUBQUERY: Final = re.compile(rb"\s*+with\b.*?\(\s*+(?:insert|update|delete)\b", re.DOTALL)
+_FUNCTION_CALL: Final = re.compile(
+    rb"\s*+select\s++(?:[\w\s,.*\"`]*?\bfrom\s++|(?!.*\bfrom\b))(?P<name>[\w.\"`]++)\s*+\(", re.DOTALL
+)
+"""A query of a function instead of a table, such as `SELECT place_order(1)`. The function may write."""
+_BUILT_IN_FUNCTION: Final = re.compile(
+    rb"(?:pg_|current_|jsonb?_).*|now|version|database|sleep|cast|coalesce|set_config|last_insert_id|lastval|currval"
+    rb"|nextval|unnest|generate_series"
+)
 _UPSERT: Final = re.compile(rb"\bon\s++(?:conflict|duplicate\s++key)\b|\binsert\s++ignore\b|\bwhere\s++not\s++exists\b")
 _RELATIVE_ASSIGNMENT: Final = re.compile(rb"=[\s(]*+[a-z_\"`][\w.\"`]*+\s*+(?:[-+*/]|\|\|)")
 """An assignment that depends on the old value of a column, such as `stock = stock - 1`."""
@@ -50,6 +58,8 @@ def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transact
         kind = CallKind.CONTROL
     elif _WRITING_SUBQUERY.match(text):
         kind = CallKind.WRITE
+    elif (function := _FUNCTION_CALL.match(text)) and not _BUILT_IN_FUNCTION.fullmatch(function["name"]):
+        kind = CallKind.UNKNOWN
     else:
         kind = _KIND_BY_VERB.get(verb, CallKind.UNKNOWN)
     if kind is CallKind.WRITE:

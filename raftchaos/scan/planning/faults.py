@@ -67,7 +67,8 @@ def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: st
     faults = [fault_at(call, "reset_peer", {}, **selector)]
     has_error_reply = call.protocol is not CallProtocol.AMQP or call.name == AMQP_PUBLISH_CALL
     error_reply = traits_of(call.protocol).error_reply
-    if error_reply is not None and call.kind in (CallKind.READ, CallKind.WRITE) and has_error_reply:
+    is_sql_routine = call.kind is CallKind.UNKNOWN and traits_of(call.protocol).is_sql
+    if error_reply is not None and (call.kind in (CallKind.READ, CallKind.WRITE) or is_sql_routine) and has_error_reply:
         faults.append(fault_at(call, error_reply.type, error_reply.parameters, **selector))
     needs_outcome = profile.writes or not profile.is_concurrent
     return [

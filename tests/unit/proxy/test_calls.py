@@ -492,6 +492,20 @@ def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_ide
 
 
 @pytest.mark.parametrize(
+    ("sql", "kind"),
+    [
+        (b"SELECT place_order($1)", CallKind.UNKNOWN),
+        (b"SELECT * FROM shop.place_order($1)", CallKind.UNKNOWN),
+        (b"SELECT count(*) FROM orders", CallKind.READ),
+        (b"SELECT id FROM orders WHERE id IN (1)", CallKind.READ),
+        (b"SELECT now()", CallKind.READ),
+    ],
+)
+def test_a_query_of_a_function_may_write(sql: bytes, kind: CallKind) -> None:
+    assert describe_statement(CallProtocol.POSTGRESQL, sql, in_transaction=False).kind is kind
+
+
+@pytest.mark.parametrize(
     ("path", "expected"),
     [("/v1/charges/ch_3a", "/v1/charges/*"), ("/users/a@example.com/", "/users/*/"), ("/bot1:AAb/send", "/*/send")],
 )
