@@ -116,7 +116,10 @@ class ReplayAgenda(Agenda):
             gap = Gap.CALL_GONE
         elif not result.findings and (result.not_tested or (result.passed and not self._has_found_trial)):
             gap = Gap.UNDECIDED_REPLAY
-        return msgspec.structs.replace(result, is_replay=True, stopped_by=result.stopped_by or gap)
+        has_finding = any(self._replay.selects_cause(finding.cause) for finding in result.findings)
+        return msgspec.structs.replace(
+            result, is_replay=True, has_replayed_finding=has_finding, stopped_by=result.stopped_by or gap
+        )
 
 
 def _trials_among(items: Iterable[AnyTrial | Exemption]) -> list[AnyTrial]:

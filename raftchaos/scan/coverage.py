@@ -132,7 +132,7 @@ def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency],
         sites=tuple(sighting.trial.site for sighting in sightings),
         evidence=weakness.evidence,
         further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
-        replay=str(Replay.of(check.name, trial)),
+        replay=str(Replay.of(check.name, trial, weakness.cause)),
     )
     by_name = {dependency.name: dependency for dependency in dependencies}
     dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))

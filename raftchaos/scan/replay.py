@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raftchaos.errors import UsageError
@@ -17,7 +17,7 @@ from raftchaos.scan.cases import AnyTrial, Site
 
 _DIGEST_LENGTH: Final = 4
 """Each digest only has to tell apart the few dozen candidates that the digests before it leave."""
-_REPLAY_ID: Final = re.compile(r"(\w+)-" + 3 * f"([0-9a-f]{{{_DIGEST_LENGTH}}})")
+_REPLAY_ID: Final = re.compile(r"(\w+)-" + 4 * f"([0-9a-f]{{{_DIGEST_LENGTH}}})")
 
 
 def _digest(value: object) -> str:
@@ -32,11 +32,12 @@ class Replay:
     request_digest: str
     site_digest: str
     trial_digest: str
+    cause_digest: str
 
     @classmethod
-    def of(cls, check: str, trial: AnyTrial) -> Replay:
+    def of(cls, check: str, trial: AnyTrial, cause: str = "") -> Replay:
         """Return the selection of a trial. Its string is the ID."""
-        return cls(check, _digest(trial.site.request), _digest(trial.site), _digest(trial.key))
+        return cls(check, _digest(trial.site.request), _digest(trial.site), _digest(trial.key), _digest(cause))
 
     @classmethod
     def parse(cls, text: str) -> Replay:
@@ -44,13 +45,13 @@ class Replay:
         match = _REPLAY_ID.fullmatch(text)
         if match is None:
             raise UsageError(
-                f"found {text!r} for --replay, expected an ID such as timeout-1a2b3c4d5e6f",
+                f"found {text!r} for --replay, expected an ID such as timeout-1a2b3c4d5e6f7a8b",
                 hint="copy it from the last line of a finding",
             )
         return cls(*match.groups())
 
     def __str__(self) -> str:
-        return f"{self.check}-{self.request_digest}{self.site_digest}{self.trial_digest}"
+        return f"{self.check}-{self.request_digest}{self.site_digest}{self.trial_digest}{self.cause_digest}"
 
     def selects_request(self, name: str) -> bool:
         """Return whether the trial sends this request."""
@@ -63,4 +64,8 @@ class Replay:
 
     def selects_trial(self, trial: AnyTrial) -> bool:
         """Return whether this is the very trial."""
-        return self == Replay.of(self.check, trial)
+        return self == replace(Replay.of(self.check, trial), cause_digest=self.cause_digest)
+
+    def selects_cause(self, cause: str) -> bool:
+        """Return whether a weakness with this cause is the replayed one."""
+        return _digest(cause) == self.cause_digest

@@ -130,6 +130,8 @@ class ScanResult(Record, frozen=True):
     skipped_checks: Texts = ()
     """The checks that the user has left out."""
     is_replay: bool = False
+    has_replayed_finding: bool = False
+    """Whether the finding that a replay has asked for is among `findings`."""
     undisturbed_dependencies: Texts = ()
     """The dependencies in use at which no fault took effect."""
     untouched: tuple[UntouchedDestination, ...] = ()

@@ -117,6 +117,8 @@ def _facts(result: ScanResult) -> tuple[tuple[str, str], ...]:
 
 def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
     if result.is_replay and result.is_complete:
+        if findings and not result.has_replayed_finding:
+            return "The finding did not occur, but its trial shows a different one."
         return "The finding still occurs." if findings else "The finding no longer occurs in its trial."
     sentences = ["Nothing could be checked."]
     if tested := sum(case.status in (CaseStatus.PASSED, CaseStatus.FINDING) for case in result.cases):

@@ -463,6 +463,21 @@ async def test_a_request_without_calls_has_cases(
     assert {case.reason for case in result.cases if case.site.request} == {reason}
 
 
+async def test_a_replay_tells_a_different_weakness_from_its_own(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a") else status
+
+    status = 401
+    endpoints = [Endpoint("GET /cart", cart)]
+    (finding,) = (await engine_for(dependencies, endpoints).run()).findings
+    replay = Replay.parse(finding.replay)
+    assert (await engine_for(dependencies, endpoints, replay=replay).run()).has_replayed_finding
+    status = 404
+    assert (
+        "a different one" in build_scan_report(await engine_for(dependencies, endpoints, replay=replay).run()).summary
+    )
+
+
 async def test_a_service_that_exits_is_restarted(dependencies: Dependencies) -> None:
     service = FragileService(dependencies)
     result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, SETTINGS).run()
