@@ -32,6 +32,9 @@ _BACKLOG_LATENCIES: Final = 3
 """A backlog lasts this many times as long as a single job, so that jobs wait even if the worker runs many at once."""
 _MID_JOB_SHARES: Final = (0.1, 0.6)
 """The part of a job's usual time in which the worker has read the last reply, and is not about to finish."""
+_MIN_FURTHER_PHASE_SECONDS: Final = 0.02
+_MIN_FURTHER_PHASE_SHARE: Final = 0.1
+"""A random freeze is unlikely to meet a gap that is shorter, or that takes less of the longest gap's time."""
 _MAX_LOST_REPLY_CALLS: Final = 10
 """The number of distinct calls to one dependency that lose a reply. Each takes about five seconds."""
 _LOST_REPLY_ORDER: Final = (
@@ -103,8 +106,10 @@ class JobPhase:
         return event == self.begins_with and earliest <= frozen_at - time <= latest
 
 
-def find_job_phase(calls: Sequence[Call], *, is_throttled: bool) -> JobPhase | None:
-    """Return the recurring gap in which a worker with a backlog spends the most time, or None if none recurs.
+def find_job_phases(calls: Sequence[Call], *, is_throttled: bool) -> list[JobPhase]:
+    """Return up to two recurring gaps in which a worker with a backlog spends the most time, the longest first.
+
+    The longest may be a sleep between two jobs.
 
     Args:
         is_throttled: Whether the scan has delayed the replies, so that waiting for one is no sign of a job.
@@ -115,10 +120,13 @@ def find_job_phase(calls: Sequence[Call], *, is_throttled: bool) -> JobPhase | N
             gaps[event].append(next_time - time)
     # The longest gap of each kind is left out, because a busy machine can stall the worker anywhere.
     recurring = {event: sorted(seconds)[:-1] for event, seconds in gaps.items() if len(seconds) > 1}
-    if not recurring:
-        return None
-    event = max(recurring, key=lambda event: sum(recurring[event]))
-    return JobPhase(event, _time_weighted_median(recurring[event]))
+    events = sorted(recurring, key=lambda event: sum(recurring[event]), reverse=True)[:2]
+    phases = [
+        JobPhase(event, _time_weighted_median(recurring[event]))
+        for event in events
+        if sum(recurring[event]) >= _MIN_FURTHER_PHASE_SHARE * sum(recurring[events[0]])
+    ]
+    return phases[:1] + [phase for phase in phases[1:] if phase.usual_seconds >= _MIN_FURTHER_PHASE_SECONDS]
 
 
 def _time_weighted_median(sorted_seconds: Sequence[float]) -> float:

@@ -74,6 +74,7 @@ class WorkerTrialRunner:
         self._throttles: list[TrialFault] = []
         self._first_number = 1  # That of the current trial's first job.
         self._may_have_missed_jobs = False
+        self._missed_phases: set[JobPhase] = set()
 
     async def prepare(self, trial: WorkerTrial) -> bool:
         """Make the worker busy or idle, as the trial demands. Return False if it turns out to do no jobs."""
@@ -145,8 +146,12 @@ class WorkerTrialRunner:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
             case WorkerFault.KILL:
-                kill = partial(self._kill_during_job, await self._observe_job_phase())
-                return await self._interrupt_while_working([kill] * _KILL_COUNT)
+                phases = await self._observe_job_phases()
+                self._missed_phases = set(phases)
+                kills = [partial(self._kill_during_job, phase) for phase in phases]
+                return await self._interrupt_while_working(
+                    (kills or [partial(self._kill_during_job, None)]) * _KILL_COUNT
+                )
             case WorkerFault.LOST_REPLY:
                 return await self._interrupt_while_working(
                     [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
@@ -203,7 +208,7 @@ class WorkerTrialRunner:
         await self._hold_faults(seconds)
         return self._count_effects([*shutdown, *refusal])
 
-    async def _observe_job_phase(self) -> JobPhase | None:
+    async def _observe_job_phases(self) -> list[JobPhase]:
         """Watch the calls of the worker while it does one backlog, and has further jobs waiting."""
         worker = self._worker
         waiting_count = worker.open_count(self._first_number)
@@ -211,12 +216,13 @@ class WorkerTrialRunner:
         started_at = tracing.now()
         await worker.wait_until(lambda: worker.open_count(self._first_number) <= waiting_count)
         calls = self._tracer.calls_since(started_at)
-        return worker_trials.find_job_phase(calls, is_throttled=self._throttle_seconds > 0)
+        return worker_trials.find_job_phases(calls, is_throttled=self._throttle_seconds > 0)
 
     async def _kill_during_job(self, phase: JobPhase | None) -> int:
         """Kill the worker, and start it again. Even a kill that may have missed the jobs can reveal a weakness."""
         if phase is not None and await self._kill_in_phase(phase):
-            self._may_have_missed_jobs = False
+            self._missed_phases.discard(phase)
+            self._may_have_missed_jobs = bool(self._missed_phases)
         else:
             await self._worker.command.kill()
         await self._worker.start_again()

@@ -237,13 +237,17 @@ def test_the_calls_show_whether_a_worker_was_frozen_in_a_job(
     frozen_at: float, call_count: int, is_in_job: bool
 ) -> None:
     calls_with_a_stall = calls_of_jobs(0, 13, 500, 513)
-    phase = worker_trials.find_job_phase(calls_with_a_stall, is_throttled=False)
-    assert phase is not None
+    phase = worker_trials.find_job_phases(calls_with_a_stall, is_throttled=False)[0]
     assert phase.includes(frozen_at, calls_of_jobs(0)[:call_count]) is is_in_job
 
 
 def test_a_single_job_shows_no_phase() -> None:
-    assert worker_trials.find_job_phase(calls_of_jobs(0), is_throttled=False) is None
+    assert worker_trials.find_job_phases(calls_of_jobs(0), is_throttled=False) == []
+
+
+def test_a_worker_that_sleeps_longer_than_it_works_is_also_killed_in_a_job() -> None:
+    phases = worker_trials.find_job_phases(calls_of_jobs(0, 52, 104, 156), is_throttled=False)
+    assert [phase.includes(4, calls_of_jobs(0)[:1]) for phase in phases] == [False, True]
 
 
 def test_lost_replies_at_several_calls_share_a_finding() -> None:
