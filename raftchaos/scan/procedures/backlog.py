@@ -264,7 +264,7 @@ class WorkerTrialRunner:
             return not worker.open_count(self._first_number)
 
         if await worker.wait_until(lambda: are_jobs_done() or self._tracer.has_affected_traffic(fault)):
-            self._may_have_missed_jobs = False
+            self._may_have_missed_jobs = not self._tracer.has_affected_traffic(fault)
             await worker.wait_until(are_jobs_done, timeout)  # The first call may have polled another queue.
         await self._tracer.revert([fault])
         return len(self._tracer.calls_affected_by(fault))
