@@ -12,6 +12,7 @@ and now and then while it is idle. The other modes each have one weakness:
 - `no-timeout`: it waits forever on a silent connection.
 - `pops`: it deletes a job when it fetches it, and spends most of its time between jobs.
 - `pops-two-queues`: the same, and nearly all of its fetches go to a second queue, which is empty.
+- `naps`: it deletes a job when it fetches it, and sleeps after each one for much longer than the job took.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from redis.retry import Retry
 EXIT_CODE = 3
 _JOB_SECONDS = float(os.environ.get("JOB_SECONDS", "0.02"))
 _PREFETCH_COUNT = 3
+_JOB_WITH_EXTRA_CALL = 6
 _FETCH_SECONDS = 1
 _TIMEOUT_SECONDS = 3.0
 _RECONNECT_SECONDS = 0.1
@@ -87,6 +89,20 @@ def pop_jobs(redis: Redis, queue: str) -> None:
             time.sleep(2 * _JOB_SECONDS)
 
 
+def pop_and_nap(redis: Redis, queue: str) -> None:
+    """Do jobs until Redis fails. One call is made only once, while the scan measures the worker."""
+    job_count = 0
+    while True:
+        if job := redis.lpop(queue):
+            job_count += 1
+            if job_count == _JOB_WITH_EXTRA_CALL:
+                redis.exists(queue)
+            time.sleep(2.5 * _JOB_SECONDS)
+            append_line("done.log", str(job))
+        redis.llen(queue)
+        time.sleep(10 * _JOB_SECONDS)
+
+
 def poll_empty_queue(port: int) -> None:
     redis = connect(port, _TIMEOUT_SECONDS)
     while True:
@@ -103,6 +119,8 @@ def work(mode: str, port: int, queue: str) -> None:
             with connect(port, None if mode == "no-timeout" else _TIMEOUT_SECONDS) as redis:
                 if mode.startswith("pops"):
                     pop_jobs(redis, queue)
+                elif mode == "naps":
+                    pop_and_nap(redis, queue)
                 else:
                     consume(redis, queue, strands_jobs=mode == "strands")
         except RedisError as error:

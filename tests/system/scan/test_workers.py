@@ -105,11 +105,18 @@ def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
     assert 0 < restart.not_done < restart.backlog
 
 
-@pytest.mark.parametrize(("mode", "trial"), [("pops", "kill"), ("pops-two-queues", "lost-reply LPOP")])
+@pytest.mark.parametrize(
+    ("mode", "trial"), [("pops", "kill"), ("naps", "kill"), ("pops-two-queues", "lost-reply LPOP")]
+)
 def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Queue, mode: str, trial: str) -> None:
     _, (result,) = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
     assert result.not_done > 0
     assert not result.may_have_missed_jobs
+
+
+def test_a_lost_reply_that_affects_no_call_has_not_met_a_job(queue: Queue) -> None:
+    _, (result,) = queue.counted_scan("naps", "--trial=lost-reply EXISTS", code=4)
+    assert result.may_have_missed_jobs
 
 
 def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
