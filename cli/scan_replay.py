@@ -19,7 +19,7 @@ from click.core import ParameterSource
 _MAX_LENGTH: Final = 200
 """A longer command would hide the finding."""
 _OMITTED_OPTIONS: Final = frozenset({"replay", "reports", "accepted", "update_accepted", "output", "program"})
-_PUBLIC_OPTIONS: Final = frozenset({"checks", "skipped_checks", "trials", "hosts", "proxies"})
+_PUBLIC_OPTIONS: Final = frozenset({"checks", "skipped_checks", "trials", "hosts", "proxies", "included", "excluded"})
 """The options whose values the report shows anyway."""
 _PLAIN_REQUEST: Final = re.compile(r"([A-Z]+ )?(https?://)?[\w.:-]*(/[\w./-]*)?( \{\})?")
 """A request without credentials, query or content. Its path is its name in the report."""

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.plan import ApplicationFile, ScanPlan, WorkerPlan
     from raftchaos.scan.results import ScanResult
     from raftchaos.scan.workflow import Scan
+    from raftchaos.scan.workloads.http.openapi import OperationOptions
 
 _TRIALS: Final = ("restart", "pause", "lost-reply", "half-open", "demotion", "resets", "kill")
 """The values of `WorkerFault`, whose import would slow down `--help`."""
@@ -42,6 +43,9 @@ _REQUEST_OPTIONS: Final = (
     "headers",
     "application",
     "openapi",
+    "included",
+    "excluded",
+    "path_values",
     "allow_writes",
     "timeout",
     "dry_run",
@@ -60,6 +64,9 @@ class _Options:
     headers: tuple[str, ...]
     application: Path | None
     openapi: str | None
+    included: tuple[str, ...]
+    excluded: tuple[str, ...]
+    path_values: tuple[str, ...]
     allow_writes: bool
     enqueue: str | None
     done: str | None
@@ -105,6 +112,27 @@ class _Options:
     help=f"Scan this Application's requests, with its login; default if there are no others: {DEFAULT_APPLICATION}.",
 )
 @click.option("--openapi", metavar="FILE|URL", help="Scan the operations of this OpenAPI or Swagger document.")
+@click.option(
+    "--include",
+    "included",
+    metavar="'[METHOD ]PATH'",
+    multiple=True,
+    help="With --openapi: scan only these operations; * matches any characters. Repeatable.",
+)
+@click.option(
+    "--exclude",
+    "excluded",
+    metavar="'[METHOD ]PATH'",
+    multiple=True,
+    help="With --openapi: never send these operations. Repeatable.",
+)
+@click.option(
+    "--path-value",
+    "path_values",
+    metavar="NAME=VALUE",
+    multiple=True,
+    help="With --openapi: the value of a path parameter, such as id=7 or '/orders/{id}=7'. Repeatable.",
+)
 @click.option(
     "--allow-writes",
     is_flag=True,
@@ -299,6 +327,20 @@ def _read_accepted(options: _Options) -> Sequence[AcceptedFinding]:
     return read_accepted(options.accepted)
 
 
+def _operation_options(options: _Options) -> OperationOptions:
+    from raftchaos.scan.workloads.http.openapi import OperationOptions
+
+    if options.openapi is None and (options.included or options.excluded or options.path_values):
+        raise UsageError("--include, --exclude and --path-value apply only to --openapi")
+    path_values = {}
+    for position, text in enumerate(options.path_values, start=1):
+        name, _, value = text.partition("=")
+        if not name or not value:
+            raise UsageError(f"--path-value number {position} is not of the form NAME=VALUE", hint="write it like id=7")
+        path_values[name] = value
+    return OperationOptions(options.included, options.excluded, path_values)
+
+
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
     from raftchaos.cli.local_peer import project_secret_dir
     from raftchaos.model.probes.base import is_url
@@ -326,6 +368,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         application=application,
         openapi=openapi,
         openapi_headers=headers,
+        operations=_operation_options(options),
         allow_writes=options.allow_writes,
         secret_dir=None if application is None else project_secret_dir([application.file]),
         worker=worker,

@@ -71,8 +71,6 @@ class Gap(StrEnum):
     """An OpenAPI document has no usable example of an operation."""
     NOT_REPEATABLE = "not_repeatable"
     """An operation of an OpenAPI document is not safe to repeat, because it appears destructive."""
-    TOO_MANY_REQUESTS = "too_many_requests"
-    """An OpenAPI document has more operations than a scan tries."""
     UNUSED_BY_JOBS = "unused_by_jobs"
     """The worker connected to the dependency, but did not call it while it did jobs."""
     NO_EFFECT = "no_effect"

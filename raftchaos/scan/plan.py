@@ -13,6 +13,7 @@ from raftchaos.model.api.scan_report import AcceptedFinding
 from raftchaos.model.spec.application import ApplicationSpec
 from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.settings import ScanSettings, WorkerSettings
+from raftchaos.scan.workloads.http.openapi import OperationOptions
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
 START_TIMEOUT_SECONDS: Final = 60.0
@@ -56,6 +57,7 @@ class ScanPlan:
     """The file or the URL of an OpenAPI document."""
     openapi_headers: Mapping[str, str] = field(default_factory=dict)
     """The headers of all requests that are derived from that document."""
+    operations: OperationOptions = field(default_factory=OperationOptions)
     allow_writes: bool = False
     """Whether operations of that document are sent even if they may change data."""
     secret_dir: Path | None = None

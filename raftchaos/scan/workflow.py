@@ -61,9 +61,9 @@ from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.http import openapi, readiness
+from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
 from raftchaos.scan.workloads.http.sources import (
-    DeclaredRequest,
     application_requests,
     with_unique_names,
     without_duplicates,
@@ -352,7 +352,8 @@ class Scan:
         try:
             if (silent_origin := await readiness.wait_until_listening(self._origins, deadline)) is not None:
                 raise self._no_response_error(f"{silent_origin} accepted no connection", command)
-            declared = with_unique_names([*self._declared, *await self._openapi_requests(deadline)])
+            await self._download_document(deadline)
+            declared = [*with_unique_names(self._declared), *self._openapi_requests().requests]
             requests = create_http_requests(declared, self._application, plan.secret_dir)
             sent_requests = [request for request in requests if not (plan.is_dry_run and request.writes)]
             outcomes = await readiness.warm_up(
@@ -360,9 +361,10 @@ class Scan:
             )
         finally:
             notice_timer.cancel()
+        requests = await self._fill_paths_from_responses(requests, outcomes)
         failures = {name: outcome for name, outcome in outcomes.items() if not outcome.is_good}
         # A dry run does not send the requests that write, so they cannot make up for those that fail.
-        if not requests or (failures and len(failures) == len(sent_requests)):
+        if not requests or (failures and len(failures) == len(outcomes)):
             raise self._no_working_request_error(failures, command)
         for request in requests:
             if request.name in failures:
@@ -371,10 +373,33 @@ class Scan:
         self.request_names = [request.name for request in requests if request.name not in failures]
         return [request for request in requests if request.name not in failures]
 
-    async def _openapi_requests(self, deadline: float) -> list[DeclaredRequest]:
-        """Return the requests for the operations that the user has not declared."""
+    async def _fill_paths_from_responses(
+        self, requests: Sequence[HttpScanRequest], outcomes: dict[str, Outcome]
+    ) -> list[HttpScanRequest]:
+        """Send the operations that do not work yet with identifiers from responses, until no further one works.
+
+        Return all requests, add the new outcomes to `outcomes`, and list the operations that remain without a request.
+        """
+        by_name = {request.name: request for request in requests}
+        while True:
+            at_origin = [request for request in by_name.values() if request.declared.origin == self._origins[0]]
+            responses = {request.name: request.first_response for request in at_origin if request.first_response}
+            derived = self._openapi_requests(list(responses.values()))
+            tried = [request.declared for request in at_origin]
+            revised = [
+                HttpScanRequest(declared, at_origin[0].session)
+                for declared in derived.requests
+                if declared.name not in responses and declared not in tried
+            ]
+            if not revised:
+                self.skipped_requests += [entry for entry in derived.skipped if entry.request not in by_name]
+                return list(by_name.values())
+            by_name.update((request.name, request) for request in revised)
+            sent_requests = [request for request in revised if not (self._plan.is_dry_run and request.writes)]
+            outcomes |= await readiness.warm_up(sent_requests, self._plan.settings.timeout_seconds, time.monotonic())
+
+    async def _download_document(self, deadline: float) -> None:
         plan = self._plan
-        document = self._document
         if isinstance(plan.openapi, str):
             is_from_service = split_origin(plan.openapi)[0] == self._origins[0]
             headers = plan.openapi_headers if is_from_service else {}
@@ -382,15 +407,26 @@ class Scan:
             content = await readiness.fetch_document(
                 plan.openapi, headers, openapi.MAX_DOCUMENT_BYTES, download_deadline, plan.start_error_seconds
             )
-            document = openapi.parse_document(content, "the downloaded file")
-        if document is None:
-            return []
+            self._document = openapi.parse_document(content, "the downloaded file")
+
+    def _openapi_requests(self, responses: Sequence[EarlierResponse] = ()) -> openapi.OpenApiRequests:
+        """Return the operations that the user has not declared."""
+        plan = self._plan
+        if self._document is None:
+            return openapi.OpenApiRequests([], [])
         derived = openapi.derive_requests(
-            document, self._origins[0], plan.openapi_headers, allow_writes=plan.allow_writes
+            self._document,
+            self._origins[0],
+            plan.openapi_headers,
+            allow_writes=plan.allow_writes,
+            options=plan.operations,
+            responses=responses,
         )
-        declared_names = {request.name for request in self._declared}
-        self.skipped_requests += [entry for entry in derived.skipped if entry.request not in declared_names]
-        return [request for request in derived.requests if request.name not in declared_names]
+        declared_names = {request.name for request in (*self._declared, *with_unique_names(self._declared))}
+        return openapi.OpenApiRequests(
+            [request for request in derived.requests if request.name not in declared_names],
+            [entry for entry in derived.skipped if entry.request not in declared_names],
+        )
 
     # ---- Errors
 

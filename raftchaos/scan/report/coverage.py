@@ -52,12 +52,11 @@ _GAPS: Final = {
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
-    Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url`",
+    Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",
     Gap.NOT_REPEATABLE: (
         "a request that appears destructive is sent only if you name it. Use `--url 'METHOD URL[ BODY]'`, or an "
         "application's `sequence` that creates what it deletes"
     ),
-    Gap.TOO_MANY_REQUESTS: "there are more requests than a scan tries. Select some with `--url`",
     Gap.UNUSED_BY_JOBS: "the worker did not call it while it did jobs",
     Gap.NO_EFFECT: "the worker made no call that the fault affects",
     Gap.NO_BACKLOG: "the worker was faster than the producer. Let each job sleep for 50 ms",

@@ -13,6 +13,15 @@ import json
 import sys
 
 OPENAPI = {"openapi": "3.0.0", "paths": {"/account": {"get": {}, "post": {}}, "/missing": {"get": {}}}}
+TEAM_PATHS = ("/teams", "/teams/{id}/members", "/teams/{team_id}/members/{name}", "/teams/{id}/logo", "/account")
+BODIES = {
+    "/health": {},
+    "/openapi.json": OPENAPI,
+    "/teams.json": {"openapi": "3.0.0", "paths": {path: {"get": {}} for path in TEAM_PATHS}},
+    "/teams": [{"id": 7}],
+    "/teams/7/members": [{"name": "ada"}],
+    "/teams/7/members/ada": {},
+}
 
 
 def account_status() -> int:
@@ -30,10 +39,10 @@ def account_status() -> int:
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        status = 200 if self.path in ("/health", "/openapi.json") else 404
+        status = 200 if self.path in BODIES else 404
         if self.path == "/account":
             status = account_status()
-        body = json.dumps(OPENAPI if self.path == "/openapi.json" else {}).encode()
+        body = json.dumps(BODIES.get(self.path, {})).encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

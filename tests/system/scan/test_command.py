@@ -188,6 +188,13 @@ def test_a_dry_run_lists_the_operations_of_the_service_and_the_targets(project: 
     assert reasons == {"POST /account": "writes_not_allowed", "GET /missing": "request_fails"}
 
 
+def test_nested_path_parameters_are_filled_from_earlier_responses(project: Project, peer: str) -> None:
+    options = ["--openapi", f"{project.origin}/teams.json", "--exclude", "*/logo"]
+    plan = project.scan(peer, "--dry-run", *options, "--", *project.service, code=0)
+    assert plan["requests"][2:] == ["GET /teams/{id}/members", "GET /teams/{team_id}/members/{name}"]
+    assert not plan["notTested"]
+
+
 def test_a_command_that_does_not_start_the_application_is_a_test_command(project: Project, peer: str) -> None:
     project.write_application()
     test = f"import socket; socket.create_connection(('127.0.0.1', {project.dependency_port}))"

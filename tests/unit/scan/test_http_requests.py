@@ -149,4 +149,4 @@ async def test_errors_of_a_starting_service_are_retried_for_a_while(
 async def test_requests_are_named_by_their_path_and_scanned_once(application: LoginApplication, tmp_path: Path) -> None:
     requests = requests_of(application, tmp_path, f"{application.url}/api/profile", "/other", "/other", "/other?a=1")
     declared = with_unique_names(without_duplicates(request.declared for request in requests))
-    assert [request.name for request in declared] == ["GET /api/profile", "checkout", "GET /other", "GET /other (2)"]
+    assert [request.name for request in declared] == ["GET /api/profile", "checkout", "GET /other", "GET /other?a"]

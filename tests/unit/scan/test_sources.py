@@ -11,6 +11,8 @@ from raftchaos.errors import UsageError
 from raftchaos.model.http_requests import SequenceRequest
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.workloads.http import openapi
+from raftchaos.scan.workloads.http.openapi import OperationOptions
+from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.sources import FORM_MEDIA_TYPE, parse_url_options, with_unique_names
 
 ORIGIN = "http://localhost:8000"
@@ -20,10 +22,10 @@ def test_a_url_option_has_an_optional_method_and_body() -> None:
     texts = ["localhost:8000/cart?token=x", 'put /orders/1 {"item": "a b"}', "/notes text=hello", "/cart?page=2"]
     requests = with_unique_names(parse_url_options(texts, {"X-Shop": "1"}))
     assert [(request.name, request.writes) for request in requests] == [
-        ("GET /cart", False),
+        ("GET /cart?token", False),
         ("PUT /orders/1", True),
         ("POST /notes", True),
-        ("GET /cart (2)", False),
+        ("GET /cart?page=2", False),
     ]
     assert {request.origin for request in requests} == {ORIGIN}
     assert requests[0].steps == (SequenceRequest(path="/cart?token=x", headers={"X-Shop": "1"}),)
@@ -127,10 +129,55 @@ def test_an_operation_that_cannot_be_built_is_not_reached(paths: dict[str, Any])
     assert [entry.reason for entry in derived.skipped] == [Gap.CANNOT_BUILD]
 
 
-def test_the_number_of_requests_is_bounded() -> None:
-    derived = derive({f"/page{number}": {"get": {}} for number in range(openapi.MAX_REQUESTS + 1)})
-    assert len(derived.requests) == openapi.MAX_REQUESTS
-    assert [entry.reason for entry in derived.skipped] == [Gap.TOO_MANY_REQUESTS]
+def test_every_operation_of_a_large_api_gets_a_request() -> None:
+    assert len(derive({f"/page{number}": {"get": {}} for number in range(500)}).requests) == 500
+
+
+def sent_to_shop(**arguments: Any) -> list[str]:
+    paths = {"/orders": {"get": {}, "post": {}}, "/orders/{orderId}": {"get": {}, "put": {}}}
+    document = {"openapi": "3.1.0", "paths": {**paths, "/archive/{orderId}": {"get": {}}}}
+    derived = openapi.derive_requests(document, ORIGIN, {}, allow_writes=True, **arguments)
+    return [f"{step.method} {step.path}" for request in derived.requests for step in request.steps]
+
+
+def test_options_select_operations_and_fill_their_paths() -> None:
+    options = OperationOptions(("*/{orderId}",), ("put *",), {"orderId": "a/b", "/archive/{orderId}": "7"})
+    assert sent_to_shop(options=options) == ["GET /orders/a%2Fb", "GET /archive/7"]
+
+
+@pytest.mark.parametrize("options", [OperationOptions(excluded=("/order",)), OperationOptions(path_values={"id": "1"})])
+def test_an_option_that_matches_nothing_is_refused(options: OperationOptions) -> None:
+    with pytest.raises(UsageError):
+        sent_to_shop(options=options)
+
+
+@pytest.mark.parametrize(
+    ("response", "expected"),
+    [
+        (EarlierResponse("/orders/", '{"id": 7}', is_creation=True), ["GET /orders/7", "PUT /orders/7"]),
+        (EarlierResponse("/orders", '[{"id": 1, "order_id": 7}]', is_creation=False), ["GET /orders/7"]),
+        (EarlierResponse("/orders/filter", '{"count": 1, "items": [{"id": 7}]}', is_creation=False), ["GET /orders/7"]),
+        (EarlierResponse("/orders/notes", '{"id": 7}', is_creation=True), []),
+        (EarlierResponse("/orders", '{"id": ".."}', is_creation=True), []),
+        (EarlierResponse("/orders", "<html>", is_creation=True), []),
+    ],
+)
+def test_a_collection_fills_paths_but_only_created_records_are_written(
+    response: EarlierResponse, expected: list[str]
+) -> None:
+    assert sent_to_shop(responses=[response]) == ["GET /orders", "POST /orders", *expected]
+
+
+def test_names_show_what_differs_but_no_secret() -> None:
+    names = {
+        f"{ORIGIN}/wiki?title=A&action=edit&key=hunter2": "GET /wiki?action=edit",
+        "/wiki?title=A&key=hunter3": "GET /wiki",
+        "/wiki?title=A&key=hunter4": "GET /wiki (2)",
+        '/api {"query": "{ orders { id } }"}': "POST /api (orders)",
+        '/api {"query": "mutation Pay($id: ID) { pay(id: $id) }"}': "POST /api (Pay)",
+        '/api {"query": "query ($id: ID) { user(id: $id) }"}': "POST /api (user)",
+    }
+    assert [request.name for request in with_unique_names(parse_url_options(names, {}))] == list(names.values())
 
 
 @pytest.mark.parametrize("text", ["<html></html>", "{", '{"openapi": "3.0.0"}'])

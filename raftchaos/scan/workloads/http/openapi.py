@@ -10,36 +10,36 @@ supplies, and only the base path is taken from the document. Nothing here perfor
 from __future__ import annotations
 
 import datetime
+import fnmatch
 import json
 import math
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 import yaml
 
-from raftchaos import limits
 from raftchaos.errors import UsageError
 from raftchaos.model.destructive_requests import appears_destructive, names_destructive_action
 from raftchaos.model.http_requests import PLACEHOLDER, SECRET_KEY, UNIQUE_NAME, UUID_NAME, SequenceRequest, split_origin
 from raftchaos.model.probes.base import is_loopback_host, is_url
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.results import SkippedRequest
+from raftchaos.scan.workloads.http.path_values import EarlierResponse, find_path_value
 from raftchaos.scan.workloads.http.sources import (
     FORM_MEDIA_TYPE,
-    MAX_NAME_LENGTH,
     SAFE_METHODS,
     DeclaredRequest,
+    unique_name,
     with_default_headers,
 )
 
 MAX_DOCUMENT_BYTES: Final = 16 * 1024 * 1024
 """The size of the largest document that is read. The descriptions of large public APIs have about ten megabytes."""
-MAX_REQUESTS: Final = limits.MAX_PROBES
-"""The number of operations that are scanned. It equals the number of requests that an application may have."""
 _MAX_OPERATIONS: Final = 1_000
-"""The number of operations that a document may have, because the result lists each one that was left out."""
+"""The number of operations that may be selected. The report names each of them, and a peer stores at most 1 MiB."""
 _MAX_VALUES: Final = 2_000
 """The number of values and references that are visited for one request. Schemas and YAML aliases can be recursive."""
 _MAX_GENERATED_LENGTH: Final = 100
@@ -65,6 +65,17 @@ _IGNORED_HEADERS: Final = ("accept", "content-type", "authorization")
 _YAML_LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 Json = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class OperationOptions:
+    """The user's choice of operations, and of values for their paths. A pattern is `[METHOD ]PATH`, with `*`."""
+
+    included: tuple[str, ...] = ()
+    """The patterns of the operations to scan. If there are none, all are scanned."""
+    excluded: tuple[str, ...] = ()
+    path_values: Mapping[str, str] = field(default_factory=dict)
+    """The values by the parameter's name or, which takes precedence, by the path up to it, such as `/flows/{id}`."""
 
 
 class OpenApiRequests(NamedTuple):
@@ -152,6 +163,15 @@ class _Operation(NamedTuple):
     shared_parameters: list[Any]
     """The parameters of all operations of the path."""
 
+    def matches(self, pattern: str) -> bool:
+        method, _, path = pattern.strip().rpartition(" ")
+        return method.strip().upper() in ("", "*", self.method) and fnmatch.fnmatchcase(self.path, path)
+
+    def keys_of(self, parameter: str) -> tuple[str, str]:
+        """Return the keys of `OperationOptions.path_values` that apply to a parameter, the more specific one first."""
+        prefix, variable, _ = self.path.partition(f"{{{parameter}}}")
+        return (prefix + variable, parameter)
+
 
 def _operations(document: Json) -> Iterator[_Operation]:
     base_path = _base_path(document)
@@ -163,46 +183,90 @@ def _operations(document: Json) -> Iterator[_Operation]:
                 yield _Operation(method.upper(), base_path + path, _as_mapping(definitions[method]), parameters)
 
 
+def _select_operations(document: Json, options: OperationOptions) -> list[_Operation]:
+    """Apply the patterns. One that matches nothing is an error, since a mistyped exclusion would send the request."""
+    operations = list(_operations(document))
+    for pattern in (*options.included, *options.excluded):
+        if not any(operation.matches(pattern) for operation in operations):
+            raise UsageError(
+                f"no operation of the OpenAPI document matches {pattern!r}",
+                hint=f"write '[METHOD ]PATH' with the whole path, such as 'GET {_base_path(document)}/orders/*'",
+            )
+    known_keys = {
+        key
+        for operation in operations
+        for parameter in _TEMPLATE_VARIABLE.findall(operation.path)
+        for key in operation.keys_of(parameter)
+    }
+    if unknown_keys := options.path_values.keys() - known_keys:
+        raise UsageError(
+            f"the OpenAPI document has no path parameter {min(unknown_keys)!r}",
+            hint="give its name, as in id=7, or the path up to it, as in '/orders/{id}=7'",
+        )
+    selected = [
+        operation
+        for operation in operations
+        if any(map(operation.matches, options.included or ["*"])) and not any(map(operation.matches, options.excluded))
+    ]
+    if len(selected) > _MAX_OPERATIONS:
+        raise UsageError(
+            f"found {len(selected):,} operations, expected at most {_MAX_OPERATIONS:,} in one report",
+            hint="scan the API in parts, with --include or --exclude",
+        )
+    return selected
+
+
 def derive_requests(
-    document: Json, origin: str, headers: Mapping[str, str], *, allow_writes: bool = False
+    document: Json,
+    origin: str,
+    headers: Mapping[str, str],
+    *,
+    allow_writes: bool = False,
+    options: OperationOptions | None = None,
+    responses: Sequence[EarlierResponse] = (),
 ) -> OpenApiRequests:
-    """Return a request to `origin` for each operation that can and may be sent repeatedly.
+    """Return a request to `origin` for each selected operation that can and may be sent repeatedly.
 
     Raises:
-        UsageError: The document has too many operations.
+        UsageError: An option matches nothing in the document, or too many operations are selected.
     """
-    operations = list(_operations(document))
-    if len(operations) > _MAX_OPERATIONS:
-        raise UsageError(
-            f"the OpenAPI document has {len(operations):,} operations, expected at most {_MAX_OPERATIONS:,}",
-            hint="remove some paths from a copy, or choose requests with --url",
-        )
-    # If there are too many, prefer operations without identifiers in their path, which may not exist in this database.
-    operations.sort(key=lambda operation: "{" in operation.path)
+    options = options or OperationOptions()
     derived = OpenApiRequests([], [])
-    for operation in operations:
-        name = f"{operation.method} {operation.path}"[:MAX_NAME_LENGTH]
+    names: set[str] = set()
+    # Operations on collections come first, because they may create the records that the others need.
+    for operation in sorted(_select_operations(document, options), key=lambda operation: "{" in operation.path):
+        name = unique_name(f"{operation.method} {operation.path}", names)
+        names.add(name)
         try:
-            step = _RequestBuilder(document, operation).build(headers)
+            step = _RequestBuilder(document, operation).build(headers, _known_values(operation, options, responses))
         except (_CannotBuildError, RecursionError):
             step = None
-        reason = _reason_to_skip(operation, step, allow_writes, len(derived.requests))
+        reason = _reason_to_skip(operation, step, allow_writes)
         if reason is None and step is not None:
-            derived.requests.append(DeclaredRequest(name, origin, (step,)))
+            derived.requests.append(DeclaredRequest(name, origin, (step,), path_template=operation.path))
         else:
             derived.skipped.append(SkippedRequest(reason or Gap.CANNOT_BUILD, request=name))
     return derived
 
 
-def _reason_to_skip(
-    operation: _Operation, step: SequenceRequest | None, allow_writes: bool, request_count: int
-) -> Gap | None:
+def _known_values(
+    operation: _Operation, options: OperationOptions, responses: Sequence[EarlierResponse]
+) -> dict[str, str]:
+    """Return the path values from the user and from responses. A write gets only records that the scan has created."""
+    usable = [response for response in responses if response.is_creation or operation.method in SAFE_METHODS]
+    values = {}
+    for name in _TEMPLATE_VARIABLE.findall(operation.path):
+        given = next(filter(None, map(options.path_values.get, operation.keys_of(name))), None)
+        if value := given or find_path_value(operation.path, name, usable):
+            values[name] = value
+    return values
+
+
+def _reason_to_skip(operation: _Operation, step: SequenceRequest | None, allow_writes: bool) -> Gap | None:
     if _is_destructive(operation, step):
         return Gap.NOT_REPEATABLE
     if operation.method not in SAFE_METHODS and not allow_writes:
         return Gap.WRITES_NOT_ALLOWED
-    if request_count >= MAX_REQUESTS:
-        return Gap.TOO_MANY_REQUESTS
     return None
 
 
@@ -226,16 +290,16 @@ class _RequestBuilder:
         self._operation = operation
         self._remaining_values = _MAX_VALUES
 
-    def build(self, user_headers: Mapping[str, str]) -> SequenceRequest:
+    def build(self, user_headers: Mapping[str, str], known_path_values: Mapping[str, str]) -> SequenceRequest:
         """Return the request. The user's headers take precedence over header parameters."""
-        path_values: dict[str, str] = {}
+        path_values = {name: _encode(value) for name, value in known_path_values.items()}
         query: list[str] = []
         headers: dict[str, str] = {}
         form: dict[str, str] = {}
         body = None
         for (location, name), parameter in self._parameters().items():
             if location == "path":
-                path_values[name] = _encode(_as_text(self._path_value(parameter)))
+                path_values[name] = path_values.get(name) or _encode(_as_text(self._path_value(parameter)))
             elif location == "body":
                 body = json.dumps(self._value_of(parameter))
             elif not parameter.get("required"):

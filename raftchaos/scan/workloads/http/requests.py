@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -45,6 +46,7 @@ from raftchaos.scan.planning.learning import WARM_SENDS
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.http.content import UsualContent
+from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.sources import DeclaredRequest
 
 _SECRETS_TIMEOUT_SECONDS: Final = 10.0
@@ -96,6 +98,7 @@ class HttpScanRequest:
         """Whether the latest sending failed for a reason that waiting cannot remove, such as a missing secret."""
         self.first_send: Period | None = None
         """The time of the first send that succeeded, when the caches of the service were still cold."""
+        self.first_response: EarlierResponse | None = None
         self._checker = ResponseChecker()
         self._usual_content = UsualContent()
 
@@ -141,7 +144,10 @@ class HttpScanRequest:
         self.is_misconfigured = failure is not None and _is_permanent(failure)
         if failure is not None:
             return _failure_outcome(failure, iteration.status or None)
-        self.first_send = self.first_send or Period(sent_at, now())
+        if self.first_send is None:
+            self.first_send = Period(sent_at, now())
+            path = self.declared.path_template or self.declared.steps[-1].path.partition("?")[0]
+            self.first_response = EarlierResponse(path, bodies[-1], iteration.status == HTTPStatus.CREATED)
         if self._usual_content.sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
             self._usual_content.add(bodies[-1])
         return Outcome(

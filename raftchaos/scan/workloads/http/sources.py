@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
+from urllib.parse import parse_qsl, urlsplit
 
 from msgspec.structs import replace
 
@@ -25,6 +25,12 @@ MAX_NAME_LENGTH: Final = 100
 """The length at which the name of a request is cut off, because every finding and every table repeats it."""
 FORM_MEDIA_TYPE: Final = "application/x-www-form-urlencoded"
 _URL_OPTION: Final = re.compile(r"(?:(?P<method>[A-Za-z]+)\s+)?(?P<url>\S+)(?:\s+(?P<body>.+))?", re.DOTALL)
+_GRAPHQL_OPERATION: Final = re.compile(r"\s*(?:(?:query|mutation)\s+(\w+)|(?:(?:query|mutation)\b[^{]*)?\{\s*(\w+))")
+"""The name of an operation or, if it has none, its first field."""
+_SELECTOR_FIELDS: Final = frozenset(
+    {"action", "controller", "format", "list", "method", "mode", "op", "page", "route", "sort", "title", "type", "view"}
+)
+"""The query fields whose values may appear in a name. Any other value may be a secret."""
 
 Headers = Mapping[str, str | SecretReference]
 
@@ -38,6 +44,8 @@ class DeclaredRequest(NamedTuple):
     steps: tuple[SequenceRequest, ...]
     expect: HttpExpected | None = None
     """What the user expects of the last response. Other aspects are compared with the baseline."""
+    path_template: str = ""
+    """The path in the OpenAPI document, if the request comes from one."""
 
     @property
     def writes(self) -> bool:
@@ -148,11 +156,42 @@ def without_duplicates(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequ
 
 
 def with_unique_names(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:
-    """Shorten long names, and number the requests whose name an earlier one has, as in `GET /search (2)`."""
+    """Extend equal names by what tells their requests apart, as in `GET /index.php?action=edit`, or by a number."""
+    requests = list(requests)
     requests_by_name: dict[str, DeclaredRequest] = {}
     for request in requests:
-        stem = request.name[:MAX_NAME_LENGTH]
-        candidates = itertools.chain([stem], (f"{stem} ({number})" for number in itertools.count(2)))
-        name = next(candidate for candidate in candidates if candidate not in requests_by_name)
+        namesakes = [other.steps[0] for other in requests if other.name == request.name]
+        name = unique_name(request.name + _distinction(request.steps[0], namesakes), requests_by_name)
         requests_by_name[name] = request._replace(name=name)
     return list(requests_by_name.values())
+
+
+def unique_name(name: str, taken_names: Container[str]) -> str:
+    """Shorten a long name, and number it if it is taken, as in `GET /search (2)`."""
+    stem = name[:MAX_NAME_LENGTH]
+    candidates = itertools.chain([stem], (f"{stem} ({number})" for number in itertools.count(2)))
+    return next(candidate for candidate in candidates if candidate not in taken_names)
+
+
+def _distinction(step: SequenceRequest, namesakes: list[SequenceRequest]) -> str:
+    """Return the GraphQL operation or the query fields that not all of the namesakes have, as a suffix for a name."""
+    operation = _graphql_operation(step)
+    if operation and any(_graphql_operation(other) != operation for other in namesakes):
+        return f" ({operation})"
+    fields = [field for field in _public_query(step) if any(field not in _public_query(other) for other in namesakes)]
+    return "?" + "&".join(fields) if fields else ""
+
+
+def _public_query(step: SequenceRequest) -> list[str]:
+    fields = parse_qsl(step.path.partition("?")[2])
+    # What precedes the padding of a bare Base64 token is not the name of a field.
+    return [f"{name}={value}" if name in _SELECTOR_FIELDS else name for name, value in fields if value != "="]
+
+
+def _graphql_operation(step: SequenceRequest) -> str:
+    body = parse_json_body(step.body)
+    fields = body if isinstance(body, dict) else dict(parse_qsl(step.path.partition("?")[2]))
+    if isinstance(name := fields.get("operationName"), str) and name:
+        return name
+    match = _GRAPHQL_OPERATION.match(str(fields.get("query")))
+    return (match[1] or match[2]) if match else ""
