@@ -48,6 +48,10 @@ class Agenda:
         """Return the checks that judge a trial."""
         return self._checks
 
+    def is_decided(self) -> bool:
+        """Return whether nothing that the target does from now on can change the result."""
+        return False
+
     def complete(self, result: ScanResult) -> ScanResult:
         """Add what follows from the selection of trials to the result."""
         return result
@@ -109,6 +113,10 @@ class ReplayAgenda(Agenda):
 
     def judges_of(self, trial: AnyTrial) -> Sequence[BaseCheck]:
         return [self._check] if self.planners_of(trial) else []
+
+    def is_decided(self) -> bool:
+        is_final = not self._check.judges_aftermath
+        return is_final and any(case.fingerprints for case in self._coverage.cases())
 
     def complete(self, result: ScanResult) -> ScanResult:
         gap = None

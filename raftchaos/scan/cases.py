@@ -59,6 +59,8 @@ class Gap(StrEnum):
     """The peer could not inject the fault into the dependency's proxy."""
     SIMILAR_FINDING = "similar_finding"
     """The trial takes seconds, and the same check already has a finding for this dependency."""
+    SHARED_CALL = "shared_call"
+    """The call carries no data, and had the same trial in other requests that make it in the same context."""
     SERVICE_DOWN = "service_down"
     """The service had exited or had not recovered, and could not be restarted."""
     TESTS_FAIL = "tests_fail"

@@ -125,7 +125,8 @@ class Engine:
                 if batch := [trial for trial in batch if not self._skip_if_pointless(trial)]:
                     await self._judge_late_damage(batch)
                     await self._run_batch(batch)
-            await self._judge_late_damage(())
+            if not self._agenda.is_decided():
+                await self._judge_late_damage(())
         except ScanStopped as stop:
             return stop.reason
         except ScanEnded:

@@ -82,8 +82,11 @@ class Tracer:
         return condition()
 
     async def watch(self, seconds: float) -> None:
-        """Keep refreshing the trace for some time."""
-        await self.wait_until(lambda: False, seconds)
+        """Keep refreshing the trace for some time. No condition can end the wait, so polling is slow."""
+        deadline = now() + seconds
+        while (remaining := deadline - now()) > 0:
+            await asyncio.sleep(min(remaining, _MAX_POLL_SECONDS))
+            await self.refresh()
 
     def calls_since(self, start: float) -> list[Call]:
         """Return the calls that started at or after a time, in order."""

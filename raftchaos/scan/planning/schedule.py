@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.shared_calls import fails_housekeeping_call
 from raftchaos.scan.planning.trials import Preparation, Stage, Trial
 
 _FIRST_COMMAND_TRIALS: Final = 4
@@ -27,6 +28,7 @@ class Schedule:
         self._similar_trials: Counter[tuple[str, str, Stage]] = Counter()
         self._groups: dict[bytes, int] = {}
         """Held calls overlap only within a group."""
+        self._housekeeping_trials: set[bytes] = set()
         self._fatal_targets: set[tuple[str, str]] = set()
 
     def next_batch(self, pending: Sequence[Trial]) -> list[Trial]:
@@ -36,6 +38,8 @@ class Schedule:
                 similar = (trial.request, trial.dependency, trial.stage)
                 self._turns[trial.key] = self._similar_trials[similar]
                 self._similar_trials[similar] += 1
+                if fails_housekeeping_call(trial, self._knowledge):
+                    self._housekeeping_trials.add(trial.key)
         first = min(pending, key=self._rank)
         if first.stage is not Stage.HELD_CALL:
             return [first]
@@ -58,14 +62,18 @@ class Schedule:
         """Run the other trials of this request and dependency last, because this one has left the service broken."""
         self._fatal_targets.add((trial.request, trial.dependency))
 
-    def _rank(self, trial: Trial) -> tuple[bool, bool, Stage]:
+    def _rank(self, trial: Trial) -> tuple[bool, bool, Stage, bool]:
+        """Order trials by stage, but put those last that are slow or unlikely to show anything new."""
         turn = self._turns[trial.key]
         if self._knowledge.profiles[trial.request].is_concurrent:
             is_deferred = trial.stage is Stage.HELD_CALL and turn >= _FIRST_HELD_CALLS
         else:
             is_deferred = turn >= _FIRST_COMMAND_TRIALS
+        is_housekeeping = trial.key in self._housekeeping_trials
+        # Single failures keep their turn, since a slow recovery is excused once a circuit breaker may have opened.
+        is_deferred |= is_housekeeping and trial.stage is Stage.LASTING_FAILURE
         is_fatal = (trial.request, trial.dependency) in self._fatal_targets
-        return (trial.preparation is Preparation.RESTART, is_deferred or is_fatal, trial.stage)
+        return (trial.preparation is Preparation.RESTART, is_deferred or is_fatal, trial.stage, is_housekeeping)
 
     def _launch_rank(self, trial: Trial) -> tuple[int, int]:
         """Order trials so that held calls block as few of the later launches as possible.

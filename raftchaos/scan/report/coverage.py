@@ -48,6 +48,8 @@ _GAPS: Final = {
     Gap.TOO_MANY_CALLS: "there are more calls than a scan tries",
     Gap.FAULT_REFUSED: "the fault could not be injected into this proxy",
     Gap.SIMILAR_FINDING: "it was skipped to save time, because a similar trial has a finding",
+    Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
+    "to try all of its calls",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",

@@ -20,6 +20,7 @@ from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Occurrence
 from raftchaos.scan.planning.schedule import Schedule
+from raftchaos.scan.planning.shared_calls import is_represented
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
@@ -146,6 +147,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
         if has_similar_finding and trial.has_fault("blackhole"):
             return Gap.SIMILAR_FINDING
+        if is_represented(trial, self._knowledge):
+            return Gap.SHARED_CALL
         is_time_up = self._cold_trial_seconds[trial.dependency] > _COLD_TRIALS_SECONDS
         return Gap.COLD_CALL if trial.preparation is Preparation.RESTART and is_time_up else None
 
