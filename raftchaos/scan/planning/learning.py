@@ -64,7 +64,7 @@ class Background:
     calls: tuple[Call, ...] = ()
     seconds: float = 1.0
 
-    @property
+    @cached_property
     def keys(self) -> frozenset[CallKey]:
         return frozenset(call_key(call) for call in self.calls if call.kind not in SETUP_KINDS)
 

@@ -44,6 +44,8 @@ _MAX_JITTER_SECONDS: Final = 0.06
 """The longest random pause before a send. At a steady pace, each send could coincide with a call of a poller."""
 _MAX_JITTER_AMONG_TRAFFIC_SECONDS: Final = _IDLE_SECONDS
 """The longest pause before a send that must rule out a coincidence. It has to span the period of a poller."""
+_MAX_BUDGET_SHARE: Final = 0.25
+"""The share of the scan's time after which doubtful calls stay unattributed, so that time remains for trials."""
 
 
 class Period(NamedTuple):
@@ -76,6 +78,7 @@ async def learn(
     warm_up: WarmUp,
 ) -> None:
     """Add the background traffic and the profile of each request to `knowledge`."""
+    deadline = now() + _MAX_BUDGET_SHARE * knowledge.settings.budget_seconds
     await tracer.refresh()
     early_calls = tracer.calls_since(0.0)
     first_calls = {
@@ -107,16 +110,42 @@ async def learn(
         idle_seconds = _MAX_IDLE_SECONDS
     knowledge.background = await _watch_idle_service(tracer, idle_seconds)
     knowledge.client_libraries = {name: client.library for name, client in tracer.clients.items()}
-    timeout = knowledge.settings.timeout_seconds
     sampled_calls = [call for samples in samples_by_traits.values() for sample in samples for call in sample.calls]
     handshakes = [call for call in (*early_calls, *sampled_calls) if call.kind is CallKind.HANDSHAKE]
-    for request, (traits, samples) in zip(requests, samples_by_traits.items(), strict=True):
-        while needs_another_send(traits, samples, knowledge.background):
-            samples.append(await _sample(request, timeout, _MAX_JITTER_AMONG_TRAFFIC_SECONDS, tracer))
+    await _rule_out_coincidences(requests, samples_by_traits, tracer, knowledge, deadline)
+    for traits, samples in samples_by_traits.items():
         profile = learn_profile(traits, samples, knowledge.background)
         knowledge.profiles[traits.name] = with_irregular_calls(
             profile, samples, first_calls.get(traits.name, ()), handshakes, knowledge.background
         )
+
+
+async def _rule_out_coincidences(
+    requests: Sequence[ScanRequest],
+    samples_by_traits: Mapping[RequestTraits, list[Sample]],
+    tracer: Tracer,
+    knowledge: Knowledge,
+    deadline: float,
+) -> None:
+    """Add samples of the requests whose calls may be background traffic.
+
+    The requests take turns, so the random pauses of a whole round lie between two sends of each. Their variances add
+    up, which lets each pause shrink with the square root of their number.
+    """
+    requests_by_name = {request.name: request for request in requests}
+    timeout = knowledge.settings.timeout_seconds
+    while now() < deadline:
+        doubtful = [
+            (requests_by_name[traits.name], samples)
+            for traits, samples in samples_by_traits.items()
+            if needs_another_send(traits, samples, knowledge.background)
+        ]
+        if not doubtful:
+            return
+        random.shuffle(doubtful)  # In a fixed order, a late call of one request would always accompany the next.
+        max_jitter_seconds = _MAX_JITTER_AMONG_TRAFFIC_SECONDS / math.sqrt(len(doubtful))
+        for request, samples in doubtful:
+            samples.append(await _sample(request, timeout, max_jitter_seconds, tracer))
 
 
 async def learn_cold_start(

@@ -261,8 +261,11 @@ async def test_a_pause_of_the_machine_does_not_hide_a_poller(
     assert len(knowledge.background.calls) > 15
 
 
-async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call_is_attributed(
-    dependencies: Dependencies,
+@pytest.mark.parametrize(
+    ("request_count", "budget_seconds", "attributed"), [(1, 600, ("a",)), (20, 200, ("a",)), (1, 2, ())]
+)
+async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call_is_attributed_or_time_is_short(
+    dependencies: Dependencies, request_count: int, budget_seconds: float, attributed: tuple[str, ...]
 ) -> None:
     async def cart() -> int:
         await dependencies.call("a")
@@ -274,13 +277,15 @@ async def test_a_request_that_other_clients_also_send_is_repeated_until_its_call
             await asyncio.sleep(0.13)
             await cart()
 
-    knowledge = Knowledge(SETTINGS)
+    knowledge = Knowledge(dataclasses.replace(SETTINGS, budget_seconds=budget_seconds))
+    endpoints = [Endpoint(f"GET /carts/{number}", cart) for number in range(request_count)]
     async with asyncio.TaskGroup() as tasks:
         other_client = tasks.create_task(use_as_other_client())
-        await learn.learn([Endpoint("GET /cart", cart)], Tracer(dependencies), knowledge, lambda event: None, WarmUp())
+        await learn.learn(endpoints, Tracer(dependencies), knowledge, lambda event: None, WarmUp())
         other_client.cancel()
 
-    assert knowledge.profiles["GET /cart"].dependencies == ("a",)
+    assert {profile.dependencies for profile in knowledge.profiles.values()} == {attributed}
+    assert all(profile.may_use("a") for profile in knowledge.profiles.values())
 
 
 async def test_a_client_that_keeps_using_a_silent_connection_never_recovers(dependencies: Dependencies) -> None:

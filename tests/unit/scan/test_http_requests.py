@@ -146,6 +146,17 @@ async def test_errors_of_a_starting_service_are_retried_for_a_while(
     assert outcomes["GET /"].status == final_status
 
 
+async def test_a_service_that_answers_another_request_is_not_said_to_be_starting(
+    application: LoginApplication, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(readiness, "_ERROR_NOTICE_SECONDS", 0.0)
+    notices: list[str] = []
+    async with TestServer(web.Application(), host="127.0.0.1") as without_routes:
+        requests = requests_of(application, tmp_path, f"localhost:{without_routes.port}/missing")
+        outcomes = await readiness.warm_up(requests, TIMEOUT, math.inf, 0.0, lambda name, _: notices.append(name))
+    assert (outcomes["GET /missing"].status, notices) == (404, [])
+
+
 async def test_requests_are_named_by_their_path_and_scanned_once(application: LoginApplication, tmp_path: Path) -> None:
     requests = requests_of(application, tmp_path, f"{application.url}/api/profile", "/other", "/other", "/other?a=1")
     declared = with_unique_names(without_duplicates(request.declared for request in requests))

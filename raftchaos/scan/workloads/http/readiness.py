@@ -120,7 +120,8 @@ async def warm_up(
                 deadline = min(deadline, time.monotonic() + _LATE_ROUTE_SECONDS)
                 continue
             first_error_at = min(first_error_at, time.monotonic())
-            if not has_notified and time.monotonic() >= first_error_at + _ERROR_NOTICE_SECONDS:
+            is_up = any(earlier.is_good for earlier in outcomes.values())
+            if not (has_notified or is_up) and time.monotonic() >= first_error_at + _ERROR_NOTICE_SECONDS:
                 has_notified = True
                 on_lasting_error(request.name, outcome)
         pending = [request for request in pending if _may_be_starting(request, outcomes[request.name])]
