@@ -2,11 +2,15 @@
 
     git clone . /tmp/earlier && git -C /tmp/earlier checkout f775a555
     python benchmarks/scan.py [--beside /tmp/earlier] [--rounds 3] [--only WORDS]...
+    python benchmarks/scan.py --prefect 503952c2 [--rounds 3]
 
 The services are the sample shops of the tests, and all settings are the defaults. Both durations are those of a whole
 command with a peer that is already running. A scan's duration includes starting the service. The experiments' duration
 includes neither that, nor `init`, nor changing the service's addresses. The other checkout runs with the packages of
 this one. With it, a round takes about ten minutes.
+
+`--prefect` instead scans 30 operations of Prefect with an earlier commit and with the working tree, in turns, and
+replays the first finding. A round takes about five minutes.
 """
 
 from __future__ import annotations
@@ -26,6 +30,8 @@ import yaml
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from benchmarks.memory import REPOSITORY, check_out
+from benchmarks.prefect_scan import choose_operations, scan_prefect
 from benchmarks.report import cell, machine, show, spread, table
 from raftchaos.subprocesses.local_peer import responds_ok
 from raftchaos.subprocesses.ports import free_port
@@ -125,13 +131,51 @@ def measure(case: Case, checkout: Path | None) -> dict[str, float]:
     return figures
 
 
+def measure_prefect(earlier_source: Path, port: int, operations: list[str]) -> dict[str, float]:
+    """Measure one round. The durations do not include the start of the service."""
+    earlier = scan_prefect(earlier_source, port, operations)
+    current = scan_prefect(REPOSITORY, port, operations)
+    replays = {finding["fingerprint"]: finding["replay"] for finding in current["findings"]}
+    expected = [finding["fingerprint"] for finding in earlier["findings"]]
+    if not expected or not replays.keys() >= set(expected) or earlier["stoppedBy"] or current["stoppedBy"]:
+        raise SystemExit(f"Expected two complete scans with the same findings, found {expected} and {list(replays)}.")
+    replay = scan_prefect(REPOSITORY, port, [*operations, f"--replay={replays[expected[0]]}"])
+    if not replay["findings"]:
+        raise SystemExit(f"The replay did not reproduce {expected[0]}.")
+    return {
+        "earlier_s": round(earlier["durationSeconds"], 1),
+        "earlier_trials": earlier["trials"],
+        "scan_s": round(current["durationSeconds"], 1),
+        "trials": current["trials"],
+        "replay_s": round(replay["durationSeconds"], 1),
+        "scan_to_earlier": round(current["durationSeconds"] / earlier["durationSeconds"], 2),
+        "replay_to_scan": round(replay["durationSeconds"] / current["durationSeconds"], 2),
+    }
+
+
+def compare_on_prefect(commit: str, rounds: int) -> None:
+    """Compare the working tree with a commit, and print a table."""
+    port = free_port()
+    operations = choose_operations(port)
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder).chmod(0o755)  # Sandboxed processes must be able to read the source.
+        source = check_out(commit, Path(folder, "source"))
+        figures = spread([measure_prefect(source, port, operations) for _ in range(rounds)])
+    rows = [(name, cell(figure)) for name, figure in figures.items()]
+    show({"machine": machine(), "prefect": figures}, table(("", f"beside {commit}"), rows))
+
+
 def main() -> None:
     """Measure the cases, and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--beside", type=Path, help="another checkout of raftchaos")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", action="append", default=[], help="measure only what has these words in its name")
+    parser.add_argument("--prefect", metavar="COMMIT", help="compare with this commit on Prefect")
     options = parser.parse_args()
+    if options.prefect:
+        compare_on_prefect(options.prefect, options.rounds)
+        return
     results = {
         name: spread([measure(case, options.beside) for _ in range(options.rounds)])
         for name, case in CASES.items()
