@@ -54,6 +54,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     await browser.open(link(cluster))
     await browser.click("Analytics")
     await choose(browser, "node", "node-1")
+    await choose(browser, "metric", "latency_p95")  # Unlike a count, it never has readings without traffic.
     await browser.sees("at least 10 are needed")
     await browser.sees("Waiting for six minutes of readings")
     await browser.sees("Waiting for traffic through a proxy")
