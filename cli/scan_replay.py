@@ -1,7 +1,7 @@
 """The arguments of the command that replays a finding.
 
 Any argument may be a secret, and output ends up in the logs of CI. So the arguments are repeated only if every one of
-them has a form that is known to be harmless. Otherwise the user is told which option to add.
+them has a form that is known to be harmless. Otherwise only the option to add is printed.
 """
 
 from __future__ import annotations

@@ -80,9 +80,9 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
     from raftchaos.analytics.anomalies.retrospective import find_anomalies
 
     _, decomposition = _decompose(source, peers)
-    found = find_anomalies(decomposition)
+    series_anomalies = find_anomalies(decomposition)
     rows = table("since", "until", "type", "value", "usual", right=("value", "usual"))
-    largest = sorted(found, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]
+    largest = sorted(series_anomalies, key=lambda anomaly: -abs(anomaly.value - anomaly.usual))[:_MAX_ANOMALY_ROWS]
     for anomaly in sorted(largest, key=lambda anomaly: anomaly.start):
         description = "outlier" if anomaly.type == "outlier" else "level shift"
         rows.add_row(
@@ -93,10 +93,16 @@ def _show_series_anomalies(source: SeriesSource, peers: str, output: str) -> Non
             f"{anomaly.usual:.5g}",
         )
     step = format_span(decomposition.step_seconds)
-    summary = f"Anomalies in {len(decomposition.trend):,} steps of {step}: {len(found) or 'none'}."
-    if len(largest) < len(found):
+    summary = f"Anomalies in {len(decomposition.trend):,} steps of {step}: {len(series_anomalies) or 'none'}."
+    if len(largest) < len(series_anomalies):
         summary += f" These are the {len(largest)} largest. Use -o json for all."
-    show(output, {"anomalies": found}, *([rows] if found else []), summary, *_unit_note(decomposition.unit))
+    show(
+        output,
+        {"anomalies": series_anomalies},
+        *([rows] if series_anomalies else []),
+        summary,
+        *_unit_note(decomposition.unit),
+    )
 
 
 def _show_incidents(start: float, end: float | None, peers: str, output: str) -> None:

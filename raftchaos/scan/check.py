@@ -99,7 +99,7 @@ class CheckErrors:
         """Run code of a check, and return `fallback` if it raises. The first exception of each check is logged."""
         try:
             return function()
-        except Exception:
+        except Exception:  # A user's check can raise anything. The scan then ends as incomplete.
             if check.name not in self.failed_checks:
                 log.exception("The check %s raised an exception.", check.name)
             self.failed_checks.add(check.name)

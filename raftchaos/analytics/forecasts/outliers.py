@@ -91,7 +91,7 @@ def level_shifts(values: Floats) -> Floats:
 
 def _running_level(readings: Floats, radius: int) -> Floats:
     """Return the running median of the readings, which are continued at the level of each end."""
-    # Only the latest readings need the benefit of the doubt. A brief departure at the start is known to be over.
+    # Only the latest readings may begin a lasting change. A brief departure at the start is known to be over.
     first_level = float(np.median(readings[: 2 * radius + 1]))
     last_level = float(np.median(readings[-2 * radius - 1 :])) + _sustained_departure(readings, radius)
     return _running_median(readings, radius, first_level, last_level)

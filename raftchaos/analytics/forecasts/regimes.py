@@ -44,7 +44,7 @@ def regime_start(values: Floats) -> int:
         index = best_split(positions.astype(np.float64), values[positions], SUSTAINED_READINGS)
         if _is_break(values[positions[0] : positions[-1] + 1], positions[index] - positions[0]):
             start = int(positions[index])
-        # The search goes on in any case, because several breaks can mask each other.
+        # The search continues in any case, because several breaks can mask each other.
         positions = positions[index:]
     return start
 

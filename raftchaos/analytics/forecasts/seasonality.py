@@ -208,7 +208,7 @@ def _is_harmonic(period: int, longer_period: int) -> bool:
 
 def _is_distinct(period: int, known_periods: list[int]) -> bool:
     """Return whether a period is too far from the known ones to be caused by cycles of varying length."""
-    return all(round(max(period / known, known / period)) > 1 for known in known_periods)
+    return all(round(max(period / known_period, known_period / period)) > 1 for known_period in known_periods)
 
 
 def _fundamental_season(values: Floats, seasons: list[_Season], calendar: list[int]) -> _Season:
@@ -239,7 +239,7 @@ def _significant_seasons(values: Floats, step: float, multiples: set[int], known
             return None
         # A period that the values suggested is the best of all possible ones (Bonferroni).
         alpha = _ALPHA if period in calendar else _ALPHA / (len(values) // _MIN_OTHER_CYCLES)
-        shorter_period = max((known for known in known_periods if period % known == 0), default=1)
+        shorter_period = max((known_period for known_period in known_periods if period % known_period == 0), default=1)
         if has_recurring_jump(values, period, shorter_period, alpha):
             return _fit_season(values, period)
         if _p_value(values, period) >= alpha:

@@ -269,7 +269,7 @@ class InsightStatus(StrEnum):
 
 
 class NoInsightReason(StrEnum):
-    """Why a metric has no insight."""
+    """The reason why a metric has no insight."""
 
     TOO_FEW_READINGS = "tooFewReadings"
     NO_RECENT_READINGS = "noRecentReadings"

@@ -1,1 +1,1 @@
-"""What a peer knows of a scan: the faults and calls that it exchanges, and the numbers behind its verdict."""
+"""A peer's view of a scan: the faults and calls that it exchanges, and the numbers behind its verdict."""

@@ -105,6 +105,7 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     async def repeat(self, history: HistoryT, grace_seconds: float) -> HistoryT:
         """Run a trial again after its control, and leave the target alone for some time after the faults."""
+        # The engine calls this only after a passed control, so a workload without controls need not override it.
         raise NotImplementedError
 
     def kind_of(self, trial: TrialT) -> object:
