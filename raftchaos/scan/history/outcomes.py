@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from functools import cached_property
+
+from msgspec.structs import replace
 
 from raftchaos.records.record import Integer, Record, Text
+from raftchaos.scan.history.content import Content
 
 
 class OutcomeKind(StrEnum):
@@ -26,7 +30,7 @@ class OutcomeKind(StrEnum):
     """A function raised an exception."""
 
 
-class Outcome(Record, frozen=True):
+class Outcome(Record, frozen=True, dict=True):
     """How a request ended. It holds no secrets, because it is stored and shown in reports."""
 
     kind: OutcomeKind
@@ -41,3 +45,14 @@ class Outcome(Record, frozen=True):
     @property
     def is_good(self) -> bool:
         return self.kind is OutcomeKind.GOOD
+
+    @cached_property
+    def content(self) -> Content:
+        """The content of a good HTTP response. It is not a field, so that it is neither compared nor stored."""
+        return Content()
+
+    def with_content(self, content: Content) -> Outcome:
+        """Return a copy that has this content."""
+        outcome = replace(self)
+        outcome.__dict__["content"] = content
+        return outcome

@@ -11,12 +11,13 @@ import math
 import statistics
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import cached_property
 from typing import Final
 
 from raftchaos.model.calls import Call, CallKind, CallProtocol
+from raftchaos.scan.history.content import StableContent
 from raftchaos.scan.history.outcomes import Outcome
 
 CallKey = tuple[str, str]
@@ -164,6 +165,8 @@ class RequestProfile(RequestTraits):
     """The calls that are not regular; see `raftchaos.scan.planning.irregular_calls`."""
     connections: frozenset[tuple[str, int]] = frozenset()
     """The dependency and the number of each connection that has carried a regular call."""
+    content: StableContent = field(default_factory=StableContent)
+    """What the responses had in common. Compare it with `Outcome.content`."""
 
     @cached_property
     def all_calls(self) -> Mapping[CallKey, DistinctCall]:
@@ -282,6 +285,7 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         connections=frozenset(
             (call.proxy, call.connection) for sample in samples for call in sample.calls if call_key(call) in regular
         ),
+        content=StableContent.of(sample.outcome.content for sample in samples),
     )
 
 

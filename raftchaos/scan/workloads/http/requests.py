@@ -41,6 +41,7 @@ from raftchaos.probes.http.session import HttpSession
 from raftchaos.probes.response import HttpResponse
 from raftchaos.probes.secret_files import read_secrets_for_url
 from raftchaos.probes.service_client import HttpRequest, ServiceClient
+from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.learning import WARM_SENDS
 from raftchaos.scan.procedures.learn import Period
@@ -150,9 +151,9 @@ class HttpScanRequest:
             self.first_response = EarlierResponse(path, bodies[-1], iteration.status == HTTPStatus.CREATED)
         if self._usual_content.sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
             self._usual_content.add(bodies[-1])
-        return Outcome(
-            OutcomeKind.GOOD, iteration.status, lacks_content=self._usual_content.is_missing_from(bodies[-1])
-        )
+        content = Content.of(bodies[-1])
+        lacks_content = self._usual_content.is_missing_from(bodies[-1])
+        return Outcome(OutcomeKind.GOOD, iteration.status, lacks_content=lacks_content).with_content(content)
 
 
 def _cause_of(failure: ProbeFailure) -> ProbeFailure:

@@ -1,0 +1,81 @@
+"""Compares the content of responses: which values are stable in normal runs, and which of those have changed.
+
+This is the noise cancellation of differential testing: what differs between two normal responses, such as an ID, says
+nothing about a fault. A value can also look stable and change later, because of a clock or another request's write. A
+difference is therefore evidence only if the same steps without the fault do not cause it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+WHOLE_BODY: Final = "$"
+"""The path of the root of a JSON document, and of a body that is not JSON."""
+
+
+@dataclass(frozen=True)
+class Content:
+    """The values of a response that are neither null nor empty. Only their hashes are kept."""
+
+    hashes: Mapping[str, int] = field(default_factory=dict)
+    """The hash of the values at each path, such as `$.items[*].name`. The order of a list does not matter."""
+
+    @classmethod
+    def of(cls, body: str) -> Content:
+        """Return the content of a body. One that is not JSON is a single value."""
+        try:
+            document = json.loads(body)
+        except (ValueError, RecursionError):
+            document = body
+        values_by_path: defaultdict[str, list[str]] = defaultdict(list)
+        pending: list[tuple[str, object]] = [(WHOLE_BODY, document)]
+        while pending:
+            path, value = pending.pop()
+            if isinstance(value, dict):
+                pending += [(f"{path}.{key}", member) for key, member in value.items()]
+            elif isinstance(value, list):
+                pending += [(f"{path}[*]", item) for item in value]
+            elif value not in (None, ""):
+                values_by_path[path].append(repr(value))
+        return cls({path: hash(tuple(sorted(values))) for path, values in values_by_path.items()})
+
+
+@dataclass(frozen=True)
+class StableContent:
+    """What several normal responses to a request have in common."""
+
+    hashes: Mapping[str, int] = field(default_factory=dict)
+    """The values that were equal in all of them."""
+    filled_paths: frozenset[str] = frozenset()
+    """The paths that had some value in all of them."""
+    known_paths: frozenset[str] = frozenset()
+    """The paths that had some value in any of them."""
+
+    @classmethod
+    def of(cls, contents: Iterable[Content]) -> StableContent:
+        """Return what these responses have in common. Without any response, nothing is stable."""
+        samples = [content.hashes for content in contents]
+        known_paths = frozenset(path for sample in samples for path in sample)
+        filled_paths = known_paths.intersection(*samples)
+        stable_paths = (path for path in filled_paths if len({sample[path] for sample in samples}) == 1)
+        return cls({path: samples[0][path] for path in stable_paths}, filled_paths, known_paths)
+
+    def changed_in(self, content: Content) -> tuple[str, ...]:
+        """Return the paths at which a stable value has been replaced by another."""
+        return tuple(sorted(path for path, usual in self.hashes.items() if content.hashes.get(path, usual) != usual))
+
+    def missing_from(self, content: Content) -> tuple[str, ...]:
+        """Return the paths that always had a value, and are now absent, null or empty."""
+        return tuple(sorted(self.filled_paths.difference(content.hashes)))
+
+    def added_in(self, content: Content) -> tuple[str, ...]:
+        """Return the paths that have a value for the first time."""
+        return tuple(sorted(content.hashes.keys() - self.known_paths))
+
+    def differences(self, content: Content) -> tuple[str, ...]:
+        """Return the paths whose values are missing or have changed."""
+        return (*self.missing_from(content), *self.changed_in(content))
