@@ -78,6 +78,9 @@ class ReplayAgenda(Agenda):
     Some trials are planned only after others, and a fix may make a trial unnecessary. While no check plans the replayed
     trial, the trials that could lead to it therefore run. They can show the finding again, but the replay passes only
     by its own trial, or if the check no longer applies.
+
+    A fix may also move the trial. Once a write is in a transaction, for example, the check tests it by losing the reply
+    to COMMIT. Any trial with the same faults that the check plans for the site therefore counts as the replay's own.
     """
 
     def __init__(
@@ -96,12 +99,16 @@ class ReplayAgenda(Agenda):
         ]
         nearby = _trials_among(item for site in sites for check in self._checks for item in self._ask(check, site))
         conditional = [trial for site in sites for trial in self._workload.conditional_trials(site)]
-        replayed = next(filter(replay.selects_trial, [*nearby, *exploratory, *conditional]), None)
-        if replayed is not None:
+        own_trials = _trials_among(item for site in sites for item in self._ask(self._check, site))
+        replayed = [
+            *filter(replay.selects_trial, [*nearby, *exploratory, *conditional]),
+            *filter(replay.selects_faults, own_trials),
+        ]
+        if replayed:
             self._has_found_trial = True
             if self._check.compares_trials:
-                self._add(_trials_among(item for site in sites for item in self._ask(self._check, site)))
-            self._open_case(self._check, replayed.site, [replayed])
+                self._add(own_trials)
+            self._open_case(self._check, replayed[0].site, replayed)
             return
         if sites:
             # There are several if the trial affects a whole dependency. Such a trial belongs to the first call.

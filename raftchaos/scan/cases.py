@@ -140,6 +140,10 @@ class AnyTrial(Protocol):
         """A value that is equal for trials that do the same, in this scan and in later ones."""
 
     @property
+    def replay_key(self) -> bytes:
+        """Like `key`, but without the position of the faults among the calls, which a fix may change."""
+
+    @property
     def site(self) -> Site:
         """The place of the faults."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from raftchaos.errors import UsageError
@@ -37,7 +37,7 @@ class Replay:
     @classmethod
     def of(cls, check: str, trial: AnyTrial, cause: str = "") -> Replay:
         """Return the selection of a trial. Its string is the ID."""
-        return cls(check, _digest(trial.site.request), _digest(trial.site), _digest(trial.key), _digest(cause))
+        return cls(check, _digest(trial.site.request), _digest(trial.site), _digest(trial.replay_key), _digest(cause))
 
     @classmethod
     def parse(cls, text: str) -> Replay:
@@ -62,9 +62,13 @@ class Replay:
         whole_dependency = Site(site.request, site.dependency, event=site.event)
         return self.selects_request(site.request) and self.site_digest in (_digest(site), _digest(whole_dependency))
 
+    def selects_faults(self, trial: AnyTrial) -> bool:
+        """Return whether a trial has the same faults and procedure, at any call."""
+        return _digest(trial.replay_key) == self.trial_digest
+
     def selects_trial(self, trial: AnyTrial) -> bool:
-        """Return whether this is the very trial."""
-        return self == replace(Replay.of(self.check, trial), cause_digest=self.cause_digest)
+        """Return whether a trial has the same faults and procedure, at the same site."""
+        return self.selects_faults(trial) and _digest(trial.site) == self.site_digest
 
     def selects_cause(self, cause: str) -> bool:
         """Return whether a weakness with this cause is the replayed one."""

@@ -74,6 +74,10 @@ class WorkerTrial(Record, frozen=True):
         return pack(self)
 
     @property
+    def replay_key(self) -> bytes:
+        return self.key
+
+    @property
     def site(self) -> Site:
         """The site, which no other trial shares."""
         return Site(dependency=self.dependency, call=self.call, event=self.name)

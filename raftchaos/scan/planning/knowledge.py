@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.irregular_calls import with_fallback_calls
-from raftchaos.scan.planning.learning import SETUP_KINDS, Background, DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.planning.learning import SETUP_KINDS, Background, RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.settings import ScanSettings
 
@@ -57,16 +57,6 @@ class Knowledge:
             history.has_pending_call,
             reached,
         )
-
-    def representative(self, profile: RequestProfile, call: DistinctCall) -> RequestProfile:
-        """Return the request whose trials decide a call. Requests that share a connection also share its setup."""
-        if call.occurrence is not Occurrence.ON_NEW_CONNECTION:
-            return profile
-        connections = {
-            (dependency, number) for dependency, number in profile.connections if dependency == call.dependency
-        }
-        sharing = (other for other in self.working_profiles if connections & other.connections)
-        return next((other for other in sharing if call.key in other.all_calls), profile)
 
     def past_trials(self, request: str, dependency: str) -> list[PastTrial]:
         """Return the trials of a request in which only this dependency had a fault."""

@@ -3,6 +3,7 @@
 A pool or an ORM surrounds the queries of every request with the same *housekeeping calls*, such as BEGIN, a ping and
 ROLLBACK. In a large API, they are most of the calls. A failure of such a call is tried in only a few of the requests
 that make it in the same *context*: after the same steps, and with the same reactions to failures of their other calls.
+The same goes for the setup of a connection that several requests use.
 
 That the remaining requests would behave alike is a guess, so their cases count as not tested. Calls that read or write
 data are never shared, because each handler may treat their errors differently.
@@ -17,7 +18,7 @@ from typing import Final
 from raftchaos.model.calls import CallKind
 from raftchaos.scan.history.writes import may_write
 from raftchaos.scan.planning.knowledge import Knowledge, PastTrial
-from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 
 _REPRESENTATIVES: Final = 2
@@ -49,6 +50,16 @@ def is_represented(trial: Trial, knowledge: Knowledge) -> bool:
         and _reactions_at_other_calls(past.trial, knowledge) == other_reactions
     ]
     return bool(other_reactions) and len(reactions) >= _REPRESENTATIVES and len(set(reactions)) == 1
+
+
+def is_setup_represented(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
+    """Return whether a call sets up a connection that enough earlier requests use too."""
+    if call.occurrence is not Occurrence.ON_NEW_CONNECTION:
+        return False
+    connections = {(dependency, number) for dependency, number in profile.connections if dependency == call.dependency}
+    earlier = itertools.takewhile(lambda other: other.name != profile.name, knowledge.working_profiles)
+    sharing = [other for other in earlier if connections & other.connections and call.key in other.all_calls]
+    return len(sharing) >= _REPRESENTATIVES
 
 
 def _is_housekeeping(call: DistinctCall, profile: RequestProfile) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, IntEnum, auto
 from functools import cached_property
+
+import msgspec
 
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.records.record import pack
@@ -86,6 +88,11 @@ class Trial:
         return pack((self.request, self.faults, self.procedure.name, self.preparation.name, self.context))
 
     @property
+    def replay_key(self) -> bytes:
+        """Like `key`, but without the position of the faults among the calls, which a fix may change."""
+        return replace(self, faults=tuple(map(_without_position, self.faults))).key
+
+    @property
     def dependencies(self) -> tuple[str, ...]:
         """The dependencies that have a fault."""
         return tuple(fault.proxy for fault in (*self.context, *self.faults))
@@ -97,6 +104,13 @@ class Trial:
 
     def has_fault(self, *fault_types: str) -> bool:
         return any(fault.type in fault_types for fault in self.faults)
+
+
+def _without_position(fault: TrialFault) -> TrialFault:
+    if "call" not in fault.parameters:
+        return fault
+    selector = {"count": fault.parameters["call"].get("count")}
+    return msgspec.structs.replace(fault, parameters={**fault.parameters, "call": selector})
 
 
 def _fault_name(fault: TrialFault) -> str:

@@ -20,7 +20,7 @@ from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Occurrence
 from raftchaos.scan.planning.schedule import Schedule
-from raftchaos.scan.planning.shared_calls import is_represented
+from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
@@ -111,10 +111,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if not site.call:
             return [self._why_without_calls(site)]
         profile = self._knowledge.profiles[site.request]
-        key = (site.dependency, site.call)
-        profile = self._knowledge.representative(profile, profile.all_calls[key])
-        call = profile.all_calls[key]
+        call = profile.all_calls[site.dependency, site.call]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
+        if profile.is_concurrent and is_setup_represented(profile, call, self._knowledge):
+            gap = Gap.SHARED_CALL
         items = check.plan(profile, call, self._knowledge)
         if not profile.is_concurrent:
             # A second send would run fixtures under the faults.

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from raftchaos.core.ports.proxy_spec import FaultSpec, ProxySpec, encode_for_proxy
 from raftchaos.core.ports.scan import ScanCommand, ScanSession
-from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.model.api.scan_report import CaseStatus, Need, Severity
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.model.validation.trial_faults import parse_trial_fault
@@ -596,6 +596,41 @@ async def test_a_new_connection_without_a_timeout_is_found(dependencies: Depende
 
     (finding,) = (await engine_for(dependencies, [Endpoint("GET /cart", cart)]).run()).findings
     assert (finding.fingerprint, finding.calls) == ("timeout:a", ("connect",))
+
+
+async def test_the_connect_of_one_request_does_not_pass_for_another(dependencies: Dependencies) -> None:
+    is_connected = False
+
+    def endpoint(name: str, connect_timeout: float | None) -> Endpoint:
+        async def handle() -> int:
+            nonlocal is_connected
+            is_connected = await dependencies.call("a", CLIENT_TIMEOUT_SECONDS if is_connected else connect_timeout)
+            return 200 if is_connected else 503
+
+        return Endpoint(name, handle)
+
+    endpoints = [endpoint("GET /a", CLIENT_TIMEOUT_SECONDS), endpoint("GET /b", None), endpoint("GET /c", None)]
+    result = await engine_for(dependencies, endpoints, checks=select_checks(Check, only=["timeout"]).checks).run()
+    connects = [case for case in result.cases if case.site.call == "connect"]
+    assert [case.status for case in connects] == [CaseStatus.PASSED, CaseStatus.FINDING, CaseStatus.NOT_TESTED]
+
+
+@pytest.mark.parametrize(("timeout", "verdict"), [(None, Verdict.FAILED), (CLIENT_TIMEOUT_SECONDS, Verdict.PASSED)])
+async def test_a_replay_follows_a_call_that_has_moved(
+    dependencies: Dependencies, timeout: float | None, verdict: Verdict
+) -> None:
+    def cart(*timeouts: float | None) -> list[Endpoint]:
+        async def handle() -> int:
+            successes = [await dependencies.call("a", seconds) for seconds in timeouts]
+            return 200 if all(successes) else 503
+
+        return [Endpoint("GET /cart", handle)]
+
+    checks = select_checks(Check, only=["timeout"]).checks
+    (finding,) = (await engine_for(dependencies, cart(CLIENT_TIMEOUT_SECONDS, None), checks=checks).run()).findings
+    changed = cart(CLIENT_TIMEOUT_SECONDS, CLIENT_TIMEOUT_SECONDS, timeout)
+    result = await engine_for(dependencies, changed, replay=Replay.parse(finding.replay)).run()
+    assert build_scan_report(result).verdict is verdict
 
 
 async def test_a_slow_error_is_awaited_and_a_users_check_can_report_it(dependencies: Dependencies) -> None:
