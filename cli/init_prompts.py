@@ -46,10 +46,10 @@ def _parse_command(text: str) -> tuple[str, ...]:
     return ("sh", "-c", text) if _SHELL_SYNTAX.search(text.strip()) else words
 
 
-def prompt_page() -> str:
+def prompt_page() -> Service:
     """Prompt for the URL of a page of a service that is not running yet."""
     _echo_stderr("Which page should be scanned? Choose one that uses all dependencies, such as /cart.")
-    return _prompt("   URL", parse_service_location).url
+    return _prompt("   URL", parse_service_location)
 
 
 def prompt_service() -> Service:

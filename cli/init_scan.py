@@ -9,22 +9,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
-from raftchaos.cli.local_peer import project_secret_dir
-from raftchaos.cli.scan_run import DEFAULT_APPLICATION, print_scan_notes, run_scan
-from raftchaos.cli.views.output import escape, print_note, sanitize, show
-from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.spec.application import ApplicationSpec
-from raftchaos.model.state.statuses import EXIT_CODES, Verdict
-from raftchaos.scan.results import ScanResult
+from raftchaos.cli.scan_config import COMMAND_KEY, DEFAULT_CONFIG, read_settings
+from raftchaos.cli.scan_run import print_scan_notes, run_scan
+from raftchaos.cli.views.output import as_yaml, print_note, sanitize, show
+from raftchaos.model.api.scan_report import Need
+from raftchaos.onboarding.credentials import command_has_credential
+from raftchaos.scan.results import ReportWithResult, ScanResult
 
 if TYPE_CHECKING:
     from raftchaos.scan.workflow import Scan
+
+_CONFIG_HEADER: Final = """\
+# `raftchaos scan` repeats this scan. Add any of its options, as in `skip-check: [isolation]` or `allow-writes: true`.
+# Paths are relative to the folder in which you run it.
+"""
+_NEEDS_WITH_TRAFFIC: Final = (Need.REQUIRED, Need.OPTIONAL, Need.DEGRADED)
 
 
 class ScanOptions(NamedTuple):
@@ -35,7 +40,16 @@ class ScanOptions(NamedTuple):
     timeout: float
     start_timeout: float | None
     peers: str
-    output: str
+
+    @property
+    def has_secret_command(self) -> bool:
+        """Whether the command seems to contain a credential. It is then neither saved nor printed."""
+        return command_has_credential(self.program)
+
+    @property
+    def printable_command(self) -> tuple[str, ...]:
+        """The command, or a placeholder for it."""
+        return ("COMMAND",) if self.has_secret_command else self.program
 
 
 @contextlib.contextmanager
@@ -44,6 +58,9 @@ def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
     from raftchaos.scan.plan import START_TIMEOUT_SECONDS
     from raftchaos.scan.targets.http_service import running_service
 
+    if not options.program:  # The user runs the service.
+        yield
+        return
     print_note(sanitize(f"Starting the service, and waiting for {origin}."))
     service = running_service(options.program, origin, options.start_timeout or START_TIMEOUT_SECONDS)
     resources = contextlib.AsyncExitStack()
@@ -55,48 +72,59 @@ def service_running(origin: str, options: ScanOptions) -> Iterator[None]:
             runner.run(resources.aclose())
 
 
-def scan_application(spec: ApplicationSpec, file: Path, project_files: Sequence[Path], options: ScanOptions) -> int:
-    """Scan the application in `file`, print the result, and return the exit code.
+def config_text(file: Path, application_file: Path, options: ScanOptions) -> str:
+    """Return the saved settings of the scan as YAML. Those in an existing `file` stay, unless options replace them."""
+    settings = {"timeout": f"{options.timeout:g}s", **(read_settings(file) if file.exists() else {})}
+    settings["application"] = str(application_file)
+    if _is_typed("timeout"):
+        settings["timeout"] = f"{options.timeout:g}s"
+    if options.start_timeout is not None:
+        settings["start-timeout"] = f"{options.start_timeout:g}s"
+    if options.hosts:
+        settings["allow-host"] = list(options.hosts)
+    settings.pop(COMMAND_KEY, None)
+    if options.program and not options.has_secret_command:
+        settings[COMMAND_KEY] = list(options.program)
+    return _CONFIG_HEADER + as_yaml([settings])
 
-    Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
-    """
+
+def run_saved_scan(config_file: Path, options: ScanOptions, output: str) -> ReportWithResult:
+    """Run the scan with the saved settings, and return its report. Print the findings only if it is interrupted."""
+    from raftchaos.cli.commands.scan import plan_from_arguments
     from raftchaos.cli.views.scan import scan_parts
-    from raftchaos.scan.plan import ApplicationFile, ScanPlan
     from raftchaos.scan.report.summary import with_result
-    from raftchaos.scan.settings import ScanSettings
 
-    def show_result(scan: Scan, result: ScanResult) -> ScanReport:
+    def show_partial_result(scan: Scan, result: ScanResult) -> None:
         report = with_result(scan.report(), result)
         print_scan_notes(scan)
-        command = scan_command(file, _scan_arguments(options))
-        data = {"files": [str(path) for path in project_files], "commands": [command], "scan": report}
-        show(options.output, data, *scan_parts(report), escape(f"\nTo scan again:\n  {command}"))
-        return report
+        show(output, {"scan": report}, *scan_parts(report, scan_arguments(config_file, options)))
 
-    plan = ScanPlan(
-        application=ApplicationFile(spec, file),
-        secret_dir=project_secret_dir([file]),
-        command=options.program,
-        hosts=options.hosts,
-        settings=ScanSettings(timeout_seconds=options.timeout, recovery_seconds=options.timeout),
-        start_timeout_seconds=options.start_timeout,
-    )
-    scan, result = run_scan(plan, options.peers, show_result)
+    plan = plan_from_arguments(["--config", str(config_file), "--", *options.program])
+    scan, result = run_scan(plan, options.peers, show_partial_result)
     assert result is not None, "only a dry run has no result"
-    verdict = show_result(scan, result).verdict
-    return EXIT_CODES[verdict] if verdict is Verdict.INCONCLUSIVE else 0
+    print_scan_notes(scan)
+    return with_result(scan.report(), result)
 
 
-def scan_command(application_file: Path, arguments: Sequence[str] = ()) -> str:
-    """Return the command line that scans an application."""
-    application_option = [] if application_file == DEFAULT_APPLICATION else ["--application", str(application_file)]
-    return shlex.join(["raftchaos", "scan", *application_option, *arguments])
+def called_dependencies(result: ScanResult) -> list[str]:
+    """Return the dependencies that the requests call. An experiment on any other would be inconclusive."""
+    needs = (entry for request in result.requests for entry in request.needs)
+    return sorted({entry.dependency for entry in needs if entry.need in _NEEDS_WITH_TRAFFIC})
 
 
-def _scan_arguments(options: ScanOptions) -> list[str]:
-    arguments = []
-    if click.get_current_context().get_parameter_source("peers") is click.core.ParameterSource.COMMANDLINE:
-        arguments += ["--peer", options.peers]
-    for host in options.hosts:
-        arguments += ["--allow-host", host]
-    return [*arguments, "--", *options.program]
+def scan_arguments(config_file: Path, options: ScanOptions) -> list[str]:
+    """Return the arguments with which `raftchaos scan` repeats the scan. Usually there are none."""
+    arguments = ["--peer", options.peers] if _is_typed("peers") else []
+    if config_file != DEFAULT_CONFIG or options.has_secret_command:
+        arguments += ["--config", str(config_file)]
+    return [*arguments, "--", *options.printable_command] if options.has_secret_command else arguments
+
+
+def exec_command(options: ScanOptions) -> str:
+    """Return the command line that runs the service with the proxies that its experiments need."""
+    host_options = [word for host in options.hosts for word in ("--allow-host", host)]
+    return shlex.join(["raftchaos", "exec", *host_options, "--", *options.printable_command])
+
+
+def _is_typed(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.COMMANDLINE

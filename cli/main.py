@@ -157,7 +157,7 @@ def cli() -> None:
     \b
     Examples:
       raftchaos scan --url http://localhost:8000/cart -- uvicorn shop:app
-      raftchaos init                       write the first experiments for your service
+      raftchaos init                       scan your service, and save the settings
       raftchaos run experiment.yaml --wait
       raftchaos halt                       revert every fault at once
     """

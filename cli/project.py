@@ -2,12 +2,32 @@
 
 from __future__ import annotations
 
+import grp
+import os
+import pwd
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from raftchaos.errors import RaftchaosError
 from raftchaos.subprocesses import spawn
+
+
+def is_trusted(file: Path) -> bool:
+    """Return whether only this user and root can change a file of the project."""
+    return not spawn.is_replaceable_by_others(file, _private_gid())
+
+
+def _private_gid() -> int | None:
+    """Return the user's private group, if there is one. Ubuntu, for example, lets that group write to all new files."""
+    try:
+        user = pwd.getpwuid(os.geteuid())
+        group = grp.getgrgid(user.pw_gid)
+    except KeyError:
+        return None
+    # Containers often put ordinary users into the group of root, without listing them.
+    is_private = group.gr_gid != 0 and group.gr_name == user.pw_name and set(group.gr_mem) <= {user.pw_name}
+    return group.gr_gid if is_private else None
 
 
 def find_config(files: Sequence[Path]) -> Path | None:
@@ -21,7 +41,7 @@ def find_config(files: Sequence[Path]) -> Path | None:
         first_path = files[0].absolute()
         folders = [*([first_path] if first_path.is_dir() else []), *first_path.parents[:2], *folders]
     candidates = (folder / "peer.yaml" for folder in folders)
-    config = next((file for file in candidates if file.is_file() and not spawn.is_replaceable_by_others(file)), None)
+    config = next((file for file in candidates if file.is_file() and is_trusted(file)), None)
     current_folder = Path.cwd()
     return (
         config.relative_to(current_folder) if config is not None and config.is_relative_to(current_folder) else config

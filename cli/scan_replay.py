@@ -43,7 +43,8 @@ def replay_arguments(context: click.Context) -> list[str] | None:
             arguments.append(parameter.opts[0])
             if value is not True:
                 arguments.append(f"{value:g}s" if isinstance(value, float) else str(value))
-    if program := context.params["program"]:
+    program = context.params["program"]
+    if program and context.get_parameter_source("program") is ParameterSource.COMMANDLINE:
         if not _is_public_command(program):
             return None
         arguments += ["--", *program]

@@ -1,10 +1,7 @@
-"""`raftchaos init`: generate the first experiments for a service, and the configuration of their peer.
+"""`raftchaos init`: describe an application, save the settings of its scan, scan it, and write starter experiments.
 
-The experiments refer to an Application document, which holds the service's login and requests. Given the command that
-starts the service, `init` describes the application and then scans it (`raftchaos.cli.init_scan`). The rest of
-this text is about a service that raftchaos cannot start.
-
-The *peer* is the raftchaos server that runs the experiments. It gets one proxy for each dependency of the service.
+The scan finds the dependencies. If raftchaos cannot start the service, the user names them instead. Each then gets a
+configured proxy, and the scan has to wait until the service has been pointed at these.
 """
 
 from __future__ import annotations
@@ -20,6 +17,7 @@ import click
 
 from raftchaos.cli.local_peer import manual_start_reason
 from raftchaos.cli.options import Milliseconds, client_options
+from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.cli.scan_run import allow_host_option, start_timeout_option, timeout_option
 from raftchaos.cli.views.output import as_yaml, escape, print_note, sanitize, show
 from raftchaos.config import load_settings, peer_settings, sanitize_name
@@ -38,16 +36,15 @@ if TYPE_CHECKING:
     from raftchaos.onboarding.experiments import HealthCriteria
     from raftchaos.onboarding.peer import PlannedPeer
     from raftchaos.onboarding.service import Service
+    from raftchaos.scan.results import ReportWithResult
 
 _CONFIG_FILE_NAME: Final = "peer.yaml"
 _PEER_HEADER: Final = """\
-# This peer has a proxy for each dependency of your service. `raftchaos run` starts it in the background if necessary.
-# To run it in a terminal of its own: raftchaos peer --config {file}
-# Your service connects to `listen` instead of `upstream`, and only while this peer runs.
-"""
-_SCAN_PEER_HEADER: Final = """\
 # This peer runs your scans and experiments. `raftchaos scan`, `exec` and `run` start it in the background if necessary.
 # To run it in a terminal of its own: raftchaos peer --config {file}
+"""
+_PROXIES_COMMENT: Final = """\
+# Your service connects to a proxy's `listen` instead of its `upstream`, and only while this peer runs.
 """
 _APPLICATION_HEADER: Final = """\
 # The experiments probe every request in this file. To test another page, add it to `requests`.
@@ -57,9 +54,8 @@ _SECRETS_COMMENT: Final = """\
 """
 _EXPERIMENT_HEADER: Final = """\
 # {question} Run it: raftchaos run {file} --wait
-"""
-_OUTAGE_COMMENT: Final = """\
-# If your service cannot work during this outage, test only its recovery: add `during: [before, after]` to the probe.
+# To require that the service also works during the outage, remove `during`.
+# For other faults, see `raftchaos fault types`.
 """
 
 
@@ -68,13 +64,22 @@ class _Subject(NamedTuple):
 
     service: Service
     dependencies: Sequence[tuple[str, str]]
-    """The name and the address of each dependency."""
+    """The name and the address of each dependency that the user has named."""
     criteria: HealthCriteria
     application_file: Path
     application_text: str = ""
     """The Application document as YAML. It is empty for a service that does not speak HTTP."""
     draft: ApplicationDraft | None = None
     """The newly generated application, or None if the file is not written."""
+
+
+class _Project(NamedTuple):
+    """What `init` has written."""
+
+    peer: PlannedPeer
+    settings_files: Sequence[Path]
+    """The peer's configuration, followed by the application and the scan's settings if they were written."""
+    experiment_files: Sequence[Path]
 
 
 class _CommandWithProgram(click.Command):
@@ -162,11 +167,11 @@ def command(
     output: str,
     **application_options: Any,
 ) -> int:
-    """Scan your service, and write its first experiments and the settings of their peer to DIR (default: chaos).
+    """Describe your service, scan it, and save the scan and one experiment per dependency in DIR (default: chaos).
 
-    With the COMMAND that starts the service, it describes the application and runs a first scan. No address has to
-    change. Without COMMAND, for a service in Docker Compose or elsewhere, it writes a proxy and four experiments for
-    each dependency. In a terminal, it asks for what the options do not say.
+    `raftchaos scan` then repeats the scan. With the COMMAND that starts the service, no address has to change. Without
+    it, for a service in Docker Compose or elsewhere, each dependency gets a proxy, and you run the scan after you have
+    pointed the service at them. In a terminal, `init` asks for what the options do not say.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
 
@@ -181,97 +186,62 @@ def command(
     """
     from raftchaos.cli.init_application import ApplicationOptions
     from raftchaos.cli.init_prompts import prompt_command
-    from raftchaos.cli.init_scan import ScanOptions, scan_application
-    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria, parse_status
+    from raftchaos.cli.init_scan import ScanOptions, called_dependencies, run_saved_scan
+    from raftchaos.model.state.statuses import EXIT_CODES, Verdict
+    from raftchaos.onboarding.experiments import HealthCriteria, parse_status
 
     options = ApplicationOptions(**application_options)
     criteria = HealthCriteria(parse_status(status) if status else None, None if below_ms is None else round(below_ms))
     if not (program or options.has_requests or depends_on) and _has_terminal():
         _check_overwrite([folder / _CONFIG_FILE_NAME], force)
         program = prompt_command()
-    if not program:
-        if hosts or start_timeout is not None:
-            raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
-        subject = _describe_subject(folder, options, depends_on, criteria, force=force)
-        _write_proxy_project(folder, subject, options, output, force=force)
-        return 0
-    if depends_on:
+    if not program and (hosts or start_timeout is not None):
+        raise UsageError("--allow-host and --start-timeout apply only to a command", hint="put it after `--`")
+    if program and depends_on:
         raise UsageError(
             "--depends-on does not apply to a command: its scan finds the dependencies by itself",
             hint="leave it out; to include a dependency on another machine, name it with --allow-host",
         )
-    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers, output)
-    project_files = _write_scan_project(folder, options, criteria, scan_options, force=force)
-    file = folder / APPLICATION_FILE_NAME
-    return scan_application(_parse_application(file, read_text(file)), file, project_files, scan_options)
+    scan_options = ScanOptions(program, hosts, timeout, start_timeout, peers)
+    subject = _describe_subject(folder, options, depends_on, criteria, scan_options, force=force)
+    peer, files = _save_settings(subject, options, scan_options)
+    report = None
+    dependencies = [proxy.name for proxy in peer.proxies]
+    if program:
+        report = run_saved_scan(folder / DEFAULT_CONFIG.name, scan_options, output)
+        dependencies = called_dependencies(report.result)
+    experiment_texts = _generate_experiments(subject, peer.name, dependencies)
+    _write_files(experiment_texts)
+    _show_result(_Project(peer, files, list(experiment_texts)), report, scan_options, output)
+    # Findings are what `init` is meant to produce, so they do not make it fail. A scan without a verdict does.
+    return EXIT_CODES[report.verdict] if report and report.verdict is Verdict.INCONCLUSIVE else 0
 
 
-def _write_scan_project(
-    folder: Path, options: ApplicationOptions, criteria: HealthCriteria, scan_options: ScanOptions, *, force: bool
-) -> list[Path]:
-    """Write the peer's settings and, unless it is kept, the application. Return the files."""
-    from raftchaos.cli.init_application import draft_notes, login_advice, print_trials, read_application_input
-    from raftchaos.cli.init_prompts import prompt_page
-    from raftchaos.cli.init_scan import service_running
-    from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
-    from raftchaos.onboarding.peer import plan_peer
-    from raftchaos.onboarding.service import parse_service_location
-
-    config_file = folder / _CONFIG_FILE_NAME
-    file = folder / APPLICATION_FILE_NAME
-    keeps_application = file.exists() and not any([*options, *criteria])
-    is_interactive = not (options.has_requests or keeps_application)
-    _require_terminal({"--service": is_interactive})
-    experiment_files = sorted((folder / "experiments").glob("*.yaml"))
-    _check_overwrite([config_file, *([] if keeps_application else [file]), *experiment_files], force)
-    draft = None
-    if keeps_application:
-        service = _kept_service(file)
-    else:
-        if is_interactive:
-            options = options._replace(services=[prompt_page()])
-        given = read_application_input(options)
-        origin = given.all_requests[0].origin
-        service = parse_service_location(origin)
-        with service_running(origin, scan_options):
-            draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
-    header = _SCAN_PEER_HEADER.format(file=shlex.quote(str(config_file)))
-    texts = {config_file: header + as_yaml([plan_peer(service, (), config_file).settings])}
-    if draft is not None:
-        texts[file] = _application_text(draft)
-    _write_files(texts)
-    notes = []
-    if draft is not None:
-        print_trials(draft)
-        secret_dir = load_settings(config_file).secret_dir
-        advice = login_advice(draft, options) if criteria.status is None else ""
-        notes = [*draft_notes(draft), *_store_secrets(draft, service, secret_dir), advice]
-    _print_notes(notes)
-    print_note(sanitize(f"wrote {', '.join(map(str, texts))}"))
-    return list(texts)
-
-
-def _write_proxy_project(
-    folder: Path, subject: _Subject, options: ApplicationOptions, output: str, *, force: bool
-) -> None:
-    """Write the application, a proxy and the standard experiments for each dependency, and show the next steps."""
+def _save_settings(
+    subject: _Subject, options: ApplicationOptions, scan_options: ScanOptions
+) -> tuple[PlannedPeer, list[Path]]:
+    """Write the settings of the peer, the application and the scan, and print what is wrong with them."""
     from raftchaos.cli.init_application import draft_notes, login_advice, print_trials
-    from raftchaos.cli.init_scan import scan_command
+    from raftchaos.cli.init_scan import config_text
     from raftchaos.onboarding.clusters import detect_clusters
     from raftchaos.onboarding.peer import plan_peer
     from raftchaos.onboarding.service import check_readiness
 
     addresses = [address for _, address in subject.dependencies]
-    config_file = folder / _CONFIG_FILE_NAME
+    config_file = subject.application_file.with_name(_CONFIG_FILE_NAME)
+    scan_file = subject.application_file.with_name(DEFAULT_CONFIG.name)
     cluster_kinds = asyncio.run(detect_clusters(addresses))
     peer = plan_peer(subject.service, subject.dependencies, config_file, set(cluster_kinds))
-    experiment_texts = _generate_experiments(subject, peer)
-    probes = _validate_experiments(experiment_texts, subject.application_text)
-    _check_overwrite(experiment_texts, force)
-    project_texts = {config_file: _PEER_HEADER.format(file=shlex.quote(str(config_file))) + as_yaml([peer.settings])}
+    probes = _resolve_probes(subject)
+    header = _PEER_HEADER.format(file=shlex.quote(str(config_file)))
+    if peer.proxies:
+        header += _PROXIES_COMMENT
+    texts = {config_file: header + as_yaml([peer.settings])}
     if subject.draft is not None:
-        project_texts[subject.application_file] = subject.application_text
-    _write_files(project_texts | experiment_texts)
+        texts[subject.application_file] = subject.application_text
+    if subject.application_text:
+        texts[scan_file] = config_text(scan_file, subject.application_file, scan_options)
+    _write_files(texts)
 
     secret_dir = load_settings(config_file).secret_dir  # This also checks the written settings.
     notes = []
@@ -280,12 +250,16 @@ def _write_proxy_project(
         advice = login_advice(subject.draft, options) if subject.criteria.status is None else ""
         print_trials(subject.draft)
         notes += [*draft_notes(subject.draft), *_store_secrets(subject.draft, subject.service, secret_dir)]
-    # Without the login that they need, the probes would only repeat the advice in less helpful words.
-    notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
-    notes += [*_proxy_notes(peer, cluster_kinds, config_file), advice]
-    _print_notes(notes)
-    scan = scan_command(subject.application_file) if subject.application_text else ""
-    _show_next_steps(output, list(project_texts), list(experiment_texts), peer, scan)
+    if not scan_options.program:
+        # Without the login that they need, the probes would only repeat the advice in less helpful words.
+        notes += asyncio.run(check_readiness(() if advice else probes, addresses, secret_dir))
+    if scan_options.has_secret_command:
+        notes.append(
+            "the command seems to contain a credential, and is not saved. Move that to the environment, "
+            f"and add `command: [PROGRAM, ARGUMENT]` to {scan_file}"
+        )
+    _print_notes([*notes, *_proxy_notes(peer, cluster_kinds, config_file), advice])
+    return peer, list(texts)
 
 
 def _print_notes(notes: Iterable[str]) -> None:
@@ -294,29 +268,41 @@ def _print_notes(notes: Iterable[str]) -> None:
 
 
 def _describe_subject(
-    folder: Path, options: ApplicationOptions, depends_on: Sequence[str], criteria: HealthCriteria, *, force: bool
+    folder: Path,
+    options: ApplicationOptions,
+    depends_on: Sequence[str],
+    criteria: HealthCriteria,
+    scan_options: ScanOptions,
+    *,
+    force: bool,
 ) -> _Subject:
     """Find out what to test: from the options, from an existing application, and by prompting for the rest."""
     from raftchaos.cli.init_prompts import prompt_dependencies, prompt_health_criteria
+    from raftchaos.cli.init_scan import service_running
     from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, parse_dependency
 
     file = folder / APPLICATION_FILE_NAME
     keeps_application = file.exists() and not any([*options, *criteria])
     is_interactive = not (options.has_requests or keeps_application)
-    _require_terminal({"--service": is_interactive, "--depends-on": not depends_on})
+    lacks_dependencies = not (depends_on or scan_options.program)
+    _require_terminal({"--service": is_interactive, "--depends-on": lacks_dependencies})
     # Fail before the user has answered any questions.
-    _check_overwrite([folder / _CONFIG_FILE_NAME, *([] if keeps_application else [file])], force)
+    replaced = [folder / _CONFIG_FILE_NAME, folder / DEFAULT_CONFIG.name, *folder.glob("experiments/*-down.yaml")]
+    _check_overwrite(replaced if keeps_application else [*replaced, file], force)
     dependencies = [parse_dependency(text) for text in depends_on]
+    given = None
     if keeps_application:
         service = _kept_service(file)
-        return _Subject(service, dependencies or prompt_dependencies(service), criteria, file, read_text(file))
-    service, given = _locate_service(options)
-    dependencies = dependencies or prompt_dependencies(service)
-    if is_interactive:
+    else:
+        service, given = _locate_service(options, is_running=not scan_options.program)
+    if lacks_dependencies:
+        dependencies = prompt_dependencies(service)
+    if is_interactive and not scan_options.program:
         criteria = prompt_health_criteria(service, criteria)
     if given is None:
-        return _Subject(service, dependencies, criteria, file)
-    draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
+        return _Subject(service, dependencies, criteria, file, read_text(file) if keeps_application else "")
+    with service_running(given.all_requests[0].origin, scan_options):
+        draft = _draft_application(folder, given, criteria, may_prompt=is_interactive)
     return _Subject(service, dependencies, criteria, file, _application_text(draft), draft)
 
 
@@ -343,17 +329,17 @@ def _require_terminal(is_missing_by_option: Mapping[str, bool]) -> None:
         )
 
 
-def _locate_service(options: ApplicationOptions) -> tuple[Service, ApplicationInput | None]:
+def _locate_service(options: ApplicationOptions, *, is_running: bool) -> tuple[Service, ApplicationInput | None]:
     """Return the service's address, and its requests and login. The latter is None if it does not speak HTTP."""
     from raftchaos.cli.init_application import read_application_input
-    from raftchaos.cli.init_prompts import prompt_service
+    from raftchaos.cli.init_prompts import prompt_page, prompt_service
     from raftchaos.onboarding.service import observe_service, parse_service_location
 
     service = None
     if not options.has_requests:
-        service = prompt_service()
+        service = prompt_service() if is_running else prompt_page()
         options = options._replace(services=[service.url])
-    elif len(options.services) == 1 and not any(options._replace(services=())):
+    elif is_running and len(options.services) == 1 and not any(options._replace(services=())):
         service = parse_service_location(options.services[0])
         if service.http_assumed:
             service, _ = asyncio.run(observe_service(service))
@@ -426,36 +412,26 @@ def _store_secrets(draft: ApplicationDraft, service: Service, secret_dir: Path) 
     return [f"stored the secrets ({', '.join(draft.secrets)}) in {folder}, which only you can read"]
 
 
-def _generate_experiments(subject: _Subject, peer: PlannedPeer) -> dict[Path, str]:
-    """Return the text of each experiment by its file."""
-    from raftchaos.onboarding.experiments import generate_experiments
+def _generate_experiments(subject: _Subject, node: str, dependencies: Iterable[str]) -> dict[Path, str]:
+    """Return the starter experiment of each dependency as YAML with comments, by its file."""
+    from raftchaos.onboarding.experiments import starter_experiment
 
-    documents = generate_experiments(subject.service, subject.criteria, peer.name, peer.proxies)
-    folder = subject.application_file.parent / "experiments"
-    documents_by_file = {folder / f"{name}.yaml": document for name, document in documents.items()}
-    return {file: _experiment_text(file, document) for file, document in documents_by_file.items()}
-
-
-def _experiment_text(file: Path, document: Mapping[str, Any]) -> str:
-    """Return an experiment as YAML, with introductory comments for the user."""
-    spec = document["spec"]
-    header = _EXPERIMENT_HEADER.format(question=spec["description"], file=shlex.quote(str(file)))
-    if spec["steps"][0]["scenario"] != "latency":
-        header += _OUTAGE_COMMENT
-    return header + as_yaml([document])
+    texts = {}
+    for dependency in dependencies:
+        document = starter_experiment(subject.service, subject.criteria, node, dependency)
+        file = subject.application_file.parent / "experiments" / f"{document['metadata']['name']}.yaml"
+        header = _EXPERIMENT_HEADER.format(question=document["spec"]["description"], file=shlex.quote(str(file)))
+        texts[file] = header + as_yaml([document])
+    return texts
 
 
-def _validate_experiments(texts: Mapping[Path, str], application_text: str) -> Sequence[ResolvedProbe]:
-    """Validate the experiments, and return the *probes* (health checks of the service) that they share.
-
-    Raises:
-        InvalidDocument: `raftchaos validate` would reject an experiment.
-    """
+def _resolve_probes(subject: _Subject) -> Sequence[ResolvedProbe]:
+    """Return the probes that all starter experiments share. Raises `InvalidDocument` if they are not valid."""
     from raftchaos.model.loader import ApplicationFiles, load_files, resolve
 
-    files = [(str(file), text) for file, text in texts.items()]
-    experiments = resolve(load_files(files, application_files=ApplicationFiles(lambda _: application_text)))
-    return experiments[0].steady_state
+    files = [(str(file), text) for file, text in _generate_experiments(subject, "node", ["dependency"]).items()]
+    (experiment,) = resolve(load_files(files, application_files=ApplicationFiles(lambda _: subject.application_text)))
+    return experiment.steady_state
 
 
 def _check_overwrite(files: Iterable[Path], force: bool) -> None:
@@ -474,54 +450,58 @@ def _write_files(texts: Mapping[Path, str]) -> None:
         file.write_text(text, encoding="utf-8")
 
 
-def _show_next_steps(
-    output: str,
-    project_files: Sequence[Path],
-    files: Sequence[Path],
-    peer: PlannedPeer,
-    scan_command: str,
-) -> None:
-    """Print the written files and the next steps.
+class _Step(NamedTuple):
+    """Something that the user should do next."""
 
-    Args:
-        project_files: The peer's configuration, followed by the application if it was written.
-        files: The experiments.
-        scan_command: The command that scans the service through the proxies. It is empty if that is impossible.
-    """
-    config = project_files[0]
-    run_command = f"raftchaos run {shlex.quote(str(files[0]))}"
-    settings = peer_settings({}, peer.settings, config)
-    reason_for_manual_start = manual_start_reason(settings, peer.settings)
-    if reason_for_manual_start:
-        first_step = "Start the proxies, in a terminal of its own"
-    else:
-        first_step = "Start the proxies; this breaks nothing yet"
-    if is_locked(settings.data_dir / "lock"):
-        first_step = (
-            f"Restart the peer, which runs with the old settings: kill {find_peer_pid(settings.listen) or 'PID'}, then"
-        )
-    start_command = (
-        f"raftchaos peer --config {shlex.quote(str(config))}" if reason_for_manual_start else f"{run_command} --dry-run"
-    )
-    experiment_command = f"{run_command} --wait"
-    commands = [start_command, *filter(None, [scan_command]), experiment_command]
-    third_step = ["3. See whether it survives:"]
-    if scan_command:
-        third_step = ["3. Find its weaknesses:", f"     {scan_command}", "   Or see whether it survives one fault:"]
-    lines = [
-        f"wrote {', '.join(map(str, project_files))}, and {len(files)} experiments in {files[0].parent}",
-        "",
-        f"1. {first_step}:",
-        f"     {start_command}",
-        "2. Point your service at them, and restart it:",
-        *(f"     {describe_address_change(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in peer.proxies),
-        *third_step,
-        f"     {experiment_command}",
-        f"   `raftchaos run {shlex.quote(str(config.parent))}` runs all {len(files)} experiments, one after another.",
-    ]
+    instruction: str
+    command: str = ""
+    details: Sequence[str] = ()
+
+
+def _show_result(project: _Project, report: ReportWithResult | None, scan_options: ScanOptions, output: str) -> None:
+    """Print the findings if the service was scanned, the written files, and the next steps."""
+    from raftchaos.cli.init_scan import exec_command, scan_arguments
+    from raftchaos.cli.views.scan import scan_parts
+
+    scan_file = project.settings_files[0].with_name(DEFAULT_CONFIG.name)
+    arguments = scan_arguments(scan_file, scan_options)
+    steps = _steps_to_use_proxies(project) if report is None else []
+    if scan_file in project.settings_files:
+        instruction = "Find its weaknesses" if report is None else "Repeat the scan"
+        steps.append(_Step(instruction, shlex.join(["raftchaos", "scan", *arguments])))
+    if project.experiment_files:
+        if report is not None:
+            steps.append(_Step("For experiments, run your service in another terminal", exec_command(scan_options)))
+        steps.append(_Step("See whether it recovers from an outage", _run_command(project, "--wait")))
+    files = [str(file) for file in (*project.settings_files, *project.experiment_files)]
+    lines = [f"wrote {', '.join(files)}", ""]
+    for number, step in enumerate(steps, start=1):
+        lines += [f"{number}. {step.instruction}:", *(f"     {line}" for line in (step.command, *step.details) if line)]
     data = {
-        "files": [str(file) for file in (*project_files, *files)],
-        "proxies": [proxy.to_config() for proxy in peer.proxies],
-        "commands": commands,
+        "files": files,
+        "proxies": [proxy.to_config() for proxy in project.peer.proxies],
+        "commands": [step.command for step in steps if step.command],
+        "scan": report,
     }
-    show(output, data, escape("\n".join(lines)))
+    findings = [] if report is None else [*scan_parts(report, arguments), ""]
+    show(output, data, *findings, escape("\n".join(lines)))
+
+
+def _steps_to_use_proxies(project: _Project) -> list[_Step]:
+    config_file = project.settings_files[0]
+    settings = peer_settings({}, project.peer.settings, config_file)
+    start = _Step("Start the proxies; this breaks nothing yet", _run_command(project, "--dry-run"))
+    if manual_start_reason(settings, project.peer.settings):
+        peer_command = shlex.join(["raftchaos", "peer", "--config", str(config_file)])
+        start = _Step("Start the proxies, in a terminal of its own", peer_command)
+    if is_locked(settings.data_dir / "lock"):
+        pid = find_peer_pid(settings.listen) or "PID"
+        start = start._replace(instruction=f"Restart the peer, which runs with the old settings: kill {pid}, then")
+    changes = [
+        f"{describe_address_change(proxy.listen, proxy.upstream)} ({proxy.name})" for proxy in project.peer.proxies
+    ]
+    return [start, _Step("Point your service at them, and restart it", details=changes)]
+
+
+def _run_command(project: _Project, option: str) -> str:
+    return shlex.join(["raftchaos", "run", str(project.experiment_files[0]), option])

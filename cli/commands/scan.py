@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from raftchaos.cli.options import client_options
+from raftchaos.cli.scan_config import DEFAULT_CONFIG, CommandWithConfig
 from raftchaos.cli.scan_run import (
     DEFAULT_APPLICATION,
     allow_host_option,
@@ -25,7 +26,7 @@ from raftchaos.cli.scan_run import (
     start_timeout_option,
     timeout_option,
 )
-from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.errors import UsageError
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ class _Options:
     """The values of the command's parameters."""
 
     program: tuple[str, ...]
+    config: Path | None
     urls: tuple[str, ...]
     headers: tuple[str, ...]
     application: Path | None
@@ -93,8 +95,14 @@ class _Options:
     output: str
 
 
-@click.command("scan", context_settings={"allow_interspersed_args": False})
+@click.command("scan", cls=CommandWithConfig, context_settings={"allow_interspersed_args": False})
 @click.argument("program", metavar="[-- COMMAND [ARGUMENTS]...]", nargs=-1, type=click.UNPROCESSED)
+@click.option(
+    "--config",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help=f"Saved options and command, as `init` writes them; default without COMMAND: {DEFAULT_CONFIG}.",
+)
 @click.option(
     "--url",
     "urls",
@@ -226,8 +234,8 @@ def command(**values: Any) -> int:
     sent many times, so use data that you can throw away.
 
     Without requests, COMMAND runs tests. With pytest, each test is a request, and fixtures get no faults. Any other
-    command is run again for each trial. Without COMMAND, the scan uses the configured proxies of a service that is
-    already running.
+    command is run again for each trial. Without COMMAND, the scan repeats the saved one, or else uses the configured
+    proxies of a service that is already running.
 
     With --enqueue, COMMAND is the worker of a job queue. The scan keeps it busy, disturbs its connections, kills it,
     and counts the jobs that are not done or are done twice.
@@ -246,6 +254,8 @@ def command(**values: Any) -> int:
     from raftchaos.model.state.statuses import EXIT_CODES
 
     options = _Options(**values)
+    if options.config is not None:
+        print_note(sanitize(f"Using the settings in {options.config}."))
     _refuse_unrelated_options(options)
     for file in options.reports:
         check_report(file)
@@ -262,13 +272,20 @@ def command(**values: Any) -> int:
     return EXIT_CODES[_show_result(scan, result, options).verdict]
 
 
+def plan_from_arguments(arguments: Sequence[str]) -> ScanPlan:
+    """Return the plan that `raftchaos scan` would run with these arguments."""
+    with command.make_context("scan", list(arguments)) as context:
+        options = _Options(**context.params)
+        return _build_plan(options, _read_accepted(options))
+
+
 def _refuse_unrelated_options(options: _Options) -> None:
     """Raise `UsageError` for an option of a worker's scan in another scan, and the other way around."""
     context = click.get_current_context()
     unrelated_names = _WORKER_OPTIONS if options.enqueue is None else _REQUEST_OPTIONS
     for parameter in context.command.params:
         name = parameter.name or ""
-        if name not in unrelated_names or context.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
+        if name not in unrelated_names or context.get_parameter_source(name) is ParameterSource.DEFAULT:
             continue
         if options.enqueue is None:
             raise UsageError(f"{parameter.opts[0]} applies only to the scan of a worker", hint="add --enqueue PRODUCER")

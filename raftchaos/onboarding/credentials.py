@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 import itertools
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, unquote_plus, urlsplit
@@ -32,6 +32,10 @@ _EMBEDDED_PASSWORD: Final = re.compile(rf"""(?:{PASSWORD_NAME.pattern})\w{{0,20}
 """The pattern for a password within a text, such as a GraphQL query or JSON in a form field."""
 _PATH_PARAMETER: Final = re.compile(r"[?&;]([^?&;=]+)=([^&;]+)")
 _SHORT_CREDENTIAL_NAME: Final = re.compile(r"sid|sig|code|.*sessid", re.IGNORECASE)
+_URL_PASSWORD: Final = re.compile(r"://[^\s/@]*:[^\s@]+@")
+_SETTING: Final = re.compile(r"([\w.-]+)=\S|(?<!\S)(--?[\w.-]+) +[^\s-]")
+"""The pattern for `NAME=VALUE` and `--name VALUE` in a command. It captures the name."""
+_SHELL_VARIABLE: Final = re.compile(r"\"?\$(\w+|\{\w+\})\"?")
 _MAX_SECRET_NAME_LENGTH: Final = 50  # A number may be appended, and a secret's name has at most 63 characters.
 
 
@@ -85,6 +89,15 @@ def suspicious_parameters(path: str) -> list[str]:
     """Return the parameters in a path and its query that are named like credentials. They cannot be secrets."""
     names = (name for name, _ in _PATH_PARAMETER.findall(path))
     return [name for name in names if _CREDENTIAL_NAME.search(name) or _SHORT_CREDENTIAL_NAME.fullmatch(name)]
+
+
+def command_has_credential(words: Sequence[str]) -> bool:
+    """Return whether a command has a URL with a password, or sets something that is named like a credential."""
+    text = _SHELL_VARIABLE.sub("", " ".join(words))
+    names = [variable or option for variable, option in _SETTING.findall(text)]
+    return bool(_URL_PASSWORD.search(text)) or any(
+        PASSWORD_NAME.search(name) or _CREDENTIAL_NAME.search(name) for name in names
+    )
 
 
 class Secrets:

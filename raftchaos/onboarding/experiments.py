@@ -1,8 +1,8 @@
 """Generation of the proxies and first experiments that `raftchaos init` writes.
 
 A *dependency* is a server that the user's service calls, such as a database. Each dependency gets one proxy, and one
-experiment for each of four failure modes: slow, hanging, down and flapping. A *clustered* dependency, such as Kafka,
-announces the addresses of further servers to its clients. Each of those servers needs a proxy port too.
+experiment. A *clustered* dependency, such as Kafka, announces the addresses of further servers to its clients. Each of
+those servers needs a proxy port too.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from msgspec import ValidationError, convert
 
-from raftchaos import limits
 from raftchaos.errors import UsageError
 from raftchaos.model.schema.names import is_name
 from raftchaos.model.schema.values import StatusPattern
@@ -32,6 +31,9 @@ DEFAULT_BELOW_MS: Final = 1000
 MAX_BELOW_MS: Final = 59_000
 """The highest latency limit that leaves a margin within the longest timeout of a probe."""
 
+_OUTAGE_SECONDS: Final = 15
+_MAX_DEPENDENCY_NAME_LENGTH: Final = 50
+"""A name has at most 63 characters. The rest is for numbers that make it unique, and the suffix of its experiment."""
 _PROXY_PORTS: Final = range(10_000, 20_000)
 """The ports for proxies, which lie below the kernel's ephemeral range."""
 _CLUSTER_PORT_COUNT: Final = 12
@@ -59,39 +61,6 @@ class HealthCriteria(NamedTuple):
     """The expected HTTP status, such as 200, or a class such as "2xx". None stands for the one before the fault."""
     below_ms: int | None = None
     """The time within which the complete response must arrive, or None to derive it from the measured time."""
-
-
-class _ExperimentTemplate(NamedTuple):
-    """The template of an experiment that is generated for every dependency."""
-
-    name: str
-    question: str
-    """The experiment's description, with `{}` as a placeholder for the dependency's name."""
-    fault: str
-    seconds: int
-    parameters: Json
-
-
-_TEMPLATES: Final = (
-    _ExperimentTemplate(
-        "slow", "Is the service fast enough while {} responds 200 ms late?", "latency", 30, {"latencyMs": 200}
-    ),
-    _ExperimentTemplate(
-        "hangs", "Does the service work while {} accepts requests but never responds?", "blackhole", 30, {}
-    ),
-    # The fault reset_peer is used instead of connection_refused because it also closes open connections. A client with
-    # a connection pool therefore notices the outage.
-    _ExperimentTemplate("down", "Does the service work while {} is down?", "reset_peer", 30, {}),
-    _ExperimentTemplate(
-        "flapping",
-        "Does the service stay stable while {} goes down and comes back again and again?",
-        "reset_peer",
-        40,
-        {"pulse": {"activeSeconds": 5, "dormantSeconds": 5}},
-    ),
-)
-_MAX_DEPENDENCY_NAME_LENGTH: Final = limits.MAX_NAME_LENGTH - len("-flapping") - len("-100")
-"""The longest dependency name that leaves space for two suffixes: a template's name, and a number for uniqueness."""
 
 
 def parse_status(text: str) -> int | str:
@@ -210,38 +179,31 @@ def _reserved_names(name: str, cluster: str) -> list[str]:
     return [name, *(f"{name}-{number}" for number in range(1, server_count + 1))]
 
 
-def generate_experiments(
-    service: Service, criteria: HealthCriteria, node: str, planned_proxies: Iterable[PlannedProxy]
-) -> dict[str, Json]:
-    """Return an experiment for each combination of proxy and template, keyed by its name.
+def starter_experiment(service: Service, criteria: HealthCriteria, node: str, dependency: str) -> Json:
+    """Return the experiment that tests whether a service recovers from an outage of a dependency.
 
-    The experiments for an HTTP service refer to its Application document. Any other service gets a `tcp` probe.
+    Every service should, whereas only its owner knows whether it must also work during the outage. The experiment for
+    an HTTP service refers to its Application document. Any other service gets a `tcp` probe.
     """
-    if service.url:
-        probes = {"application": f"../{APPLICATION_FILE_NAME}", "steadyState": [{"request": EVERY_REQUEST}]}
-    else:
-        probes = {"steadyState": [_tcp_probe(service, criteria.below_ms or DEFAULT_BELOW_MS)]}
+    application = {"application": f"../{APPLICATION_FILE_NAME}"} if service.url else {}
+    probe = {"request": EVERY_REQUEST} if service.url else _tcp_probe(service, criteria.below_ms or DEFAULT_BELOW_MS)
+    outage = {
+        "name": f"{dependency} down",
+        "scenario": "reset_peer",  # Unlike connection_refused, it also closes the open connections of a pool.
+        "durationSeconds": _OUTAGE_SECONDS,
+        "parameters": {"proxy": dependency},
+    }
     return {
-        f"{proxy.name}-{template.name}": {
-            "apiVersion": "raftchaos.io/v1",
-            "kind": "ChaosOrchestration",
-            "metadata": {"name": f"{proxy.name}-{template.name}"},
-            "spec": {
-                "description": template.question.format(proxy.name),
-                "targetNodes": {"names": [node]},
-                **probes,
-                "steps": [
-                    {
-                        "name": f"{proxy.name} {template.name}",
-                        "scenario": template.fault,
-                        "durationSeconds": template.seconds,
-                        "parameters": {"proxy": proxy.name, **template.parameters},
-                    }
-                ],
-            },
-        }
-        for proxy in planned_proxies
-        for template in _TEMPLATES
+        "apiVersion": "raftchaos.io/v1",
+        "kind": "ChaosOrchestration",
+        "metadata": {"name": f"{dependency}-down"},
+        "spec": {
+            "description": f"Does the service recover after {dependency} was down?",
+            "targetNodes": {"names": [node]},
+            **application,
+            "steadyState": [{**probe, "during": ["before", "after"]}],
+            "steps": [outage],
+        },
     }
 
 

@@ -133,8 +133,12 @@ def find_program(name: str) -> str | None:
     return None
 
 
-def is_replaceable_by_others(path: Path) -> bool:
-    """Return whether another user can replace this path, or any directory or symbolic link that leads to it."""
+def is_replaceable_by_others(path: Path, private_gid: int | None = None) -> bool:
+    """Return whether another user can replace this path, or any directory or symbolic link that leads to it.
+
+    Args:
+        private_gid: A group whose only member is the current user, so that its permission to write is harmless.
+    """
     resolved = Path("/")
     link_count = 0
     try:
@@ -146,7 +150,8 @@ def is_replaceable_by_others(path: Path) -> bool:
             current = resolved.parent if part == ".." else resolved / part
             status = current.lstat()
             is_link = stat.S_ISLNK(status.st_mode)
-            is_shared = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not status.st_mode & stat.S_ISVTX
+            foreign_write_bits = stat.S_IWOTH if status.st_gid == private_gid else stat.S_IWGRP | stat.S_IWOTH
+            is_shared = status.st_mode & foreign_write_bits and not status.st_mode & stat.S_ISVTX
             if status.st_uid not in trusted_uids or (is_shared and not is_link) or link_count > _MAX_SYMLINKS:
                 return True
             if is_link:

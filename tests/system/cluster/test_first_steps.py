@@ -68,6 +68,14 @@ def run_interactively(terminal: UserTerminal, command: str, *answers: str) -> st
     return output.decode().replace("\r\n", "\n")
 
 
+def require_success_during_outage(terminal: UserTerminal) -> None:
+    """Edit the starter experiment as its comment suggests."""
+    file = terminal.folder / "chaos" / "experiments" / "redis-down.yaml"
+    experiment = yaml.safe_load(file.read_text())
+    del experiment["spec"]["steadyState"][0]["during"]
+    file.write_text(yaml.safe_dump(experiment))
+
+
 def simulate_new_machine(terminal: UserTerminal) -> None:
     """Give the terminal a copy of the repository's files, and only the system's programs."""
     copy = 'git ls-files -z | tar --create --null --files-from=- | tar --extract --directory="$0"'
@@ -90,7 +98,7 @@ def test_the_first_ten_minutes(terminal: UserTerminal, tmp_path: Path) -> None:
 def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
     """Follow the README's section about the user's own service, without starting a peer explicitly."""
     assert shell_commands(page_section(README, "Scan your own service"))[0] == "source .venv/bin/activate"
-    init, start, slow = shell_commands(page_section(README, "Experiments"))
+    init, start, run = shell_commands(page_section(README, "Experiments"))
     terminal.environment.pop("RAFTCHAOS_PEER")
     terminal.environment["XDG_CONFIG_HOME"] = str(folder / "config")
     port = free_port()
@@ -105,7 +113,7 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
         (proxy,) = settings["proxies"]
         assert f"{proxy['listen']} instead of 127.0.0.1:{database} (redis)" in output
         assert start in output
-        assert slow in output
+        assert run in output
         # Other tests may use the default ports, or may have reserved the port that `init` has chosen for the proxy.
         settings["listen"], settings["raft-listen"], proxy["listen"] = (f"127.0.0.1:{free_port()}" for _ in range(3))
         file.write_text(json.dumps(settings))
@@ -113,14 +121,15 @@ def follow_own_service_section(terminal: UserTerminal, folder: Path) -> None:
         assert f"redis is at {proxy['listen']}" in terminal.type(f"{start} 2>&1")
         with running_server(folder, port, *program, proxy["listen"].rpartition(":")[2]):
             wait_until(lambda: probe(port)[2] == 200, 20, "the service answers through the proxy")
-            assert "verdict passed" in terminal.type(slow)
-            failed = terminal.type(slow.replace("slow", "down"), code=1)
+            assert "verdict passed" in terminal.type(run)
+            require_success_during_outage(terminal)
+            failed = terminal.type(run, code=1)
             assert "got status 503" in failed
             assert "why: During the fault at redis, GET / got status 503" in failed
 
 
 def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(terminal: UserTerminal) -> None:
-    """The commands are those of the documentation, and no experiment or application file is edited."""
+    """The commands are those of the documentation, and the application file is not edited."""
     commands = shell_commands(page_section(FIRST_STEPS, "Behind a login"))
     assert len(commands) <= MAX_COMMANDS_TO_FIRST_VERDICT
     init, start, run = commands
@@ -137,6 +146,7 @@ def test_three_commands_lead_from_an_application_with_a_login_to_a_verdict(termi
         peer_file.write_text(yaml.safe_dump(yaml.safe_load(peer_file.read_text()) | addresses))
         terminal.type(start)
         application.dependency = re.findall(r"(\S+) instead of", output)[0]
+        require_success_during_outage(terminal)
         (task,) = json.loads(terminal.type(f"{run} -o json", code=1))["tasks"]
     assert task["verdict"] == "failed"
     assert '"actual": 503' in json.dumps(task), "only the page behind the login returns this status"

@@ -259,17 +259,20 @@ def test_a_finding_prints_a_command_that_replays_it(project: Project, peer: str)
     project.type(replay.replace("/account", "/health"), code=4)
 
 
-def test_init_scans_a_command_and_says_how_to_scan_again(project: Project) -> None:
+def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) -> None:
     options = f"--force --service {project.origin}/account --timeout 1 -o json"
     output = json.loads(project.type(f"raftchaos init {options} -- {shlex.join(project.service)}"))
-    config, application = output["files"]
-    assert (config, application) == ("chaos/peer.yaml", "chaos/application.yaml")
-    assert output["scan"]["findings"]
     assert probe(project.port)[2] == "ConnectionRefusedError"
+    scan_again, start_service, run_experiment = output["commands"]
+    assert scan_again == "raftchaos scan"
+    report = project.type(scan_again, code=1)
+    replays = re.findall(r"Replay: (raftchaos scan --replay=\S+)\n", report)
+    assert len(replays) == len(output["scan"]["findings"])
+    project.type(replays[0], code=1)
 
-    (scan_again,) = output["commands"]
-    plan = json.loads(project.type(scan_again.replace(" -- ", " --dry-run -o json -- ")))
-    assert plan["requests"] == ["GET /account"]
+    project.start(start_service)
+    wait_until(lambda: probe(project.port)[2] != "ConnectionRefusedError", 60, "the service listens")
+    assert "verdict passed" in project.type(run_experiment)
 
 
 @pytest.fixture

@@ -14,7 +14,9 @@ from pathlib import Path
 import pytest
 
 from raftchaos.cli import init_prompts
+from raftchaos.cli.commands.scan import plan_from_arguments
 from raftchaos.cli.files import read_documents
+from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.config import load_settings, peer_settings, read_config
 from raftchaos.model.loader import resolve
 from raftchaos.onboarding import dependencies, peer
@@ -60,7 +62,7 @@ def test_the_generated_files_are_valid_and_not_overwritten(raftchaos: Callable[.
     output = json.loads(result.out)
     assert output["proxies"] == [{"name": "port-2", "listen": "127.0.0.1:10002", "upstream": "127.0.0.1:2"}]
     assert read_config(Path("chaos/peer.yaml"))["proxies"] == output["proxies"]
-    assert raftchaos("validate", *output["files"][1:]).code == 0
+    assert raftchaos("validate", "chaos").code == 0
     assert raftchaos("run", "chaos/peer.yaml").code == 2
     original_texts = {file: Path(file).read_text() for file in output["files"]}
     second_result = raftchaos("init", *INIT_OPTIONS[:-1], "700")
@@ -91,21 +93,21 @@ def test_one_wrong_value_is_one_line_and_the_command_to_repeat(
     assert error.endswith(f"{expected}; correct the file, then run it again: `raftchaos run 'my file.yaml' --wait`")
 
 
-SLOW_EXPERIMENT = "chaos/experiments/port-2-slow.yaml"
-RUN_COMMAND = f"raftchaos run {SLOW_EXPERIMENT}"
+STARTER_EXPERIMENT = "chaos/experiments/port-2-down.yaml"
+RUN_COMMAND = f"raftchaos run {STARTER_EXPERIMENT}"
 
 
 @pytest.mark.parametrize(
     ("arguments", "edit", "expected", "command"),
     [
-        (f"run {SLOW_EXPERIMENT}", ("latencyMs", "latencyMS"), "of latency (did you mean latencyMs?)", RUN_COMMAND),
-        (f"run {SLOW_EXPERIMENT}", ("io/v1", "io/v1alpha1"), "expected raftchaos.io/v1", RUN_COMMAND),
-        (f"run {SLOW_EXPERIMENT}", ("    scenario: ", "   scenario: "), "check the indentation", RUN_COMMAND),
-        (f"run {SLOW_EXPERIMENT} --wiat", None, "no such option", f"{RUN_COMMAND} --wait"),
-        (f"run {SLOW_EXPERIMENT} --report a.pdf", None, "'a.pdf'", "raftchaos run --help"),
-        (f"run {SLOW_EXPERIMENT} --set region", None, "NAME=VALUE", "raftchaos run --help"),
-        (f"rnu {SLOW_EXPERIMENT}", None, "no command 'rnu'", RUN_COMMAND),
-        ("run port2-slow.yml", None, "cannot be read", RUN_COMMAND),
+        (f"run {STARTER_EXPERIMENT}", ("proxy:", "proxi:"), "of reset_peer (did you mean proxy?)", RUN_COMMAND),
+        (f"run {STARTER_EXPERIMENT}", ("io/v1", "io/v1alpha1"), "expected raftchaos.io/v1", RUN_COMMAND),
+        (f"run {STARTER_EXPERIMENT}", ("    scenario: ", "   scenario: "), "check the indentation", RUN_COMMAND),
+        (f"run {STARTER_EXPERIMENT} --wiat", None, "no such option", f"{RUN_COMMAND} --wait"),
+        (f"run {STARTER_EXPERIMENT} --report a.pdf", None, "'a.pdf'", "raftchaos run --help"),
+        (f"run {STARTER_EXPERIMENT} --set region", None, "NAME=VALUE", "raftchaos run --help"),
+        (f"rnu {STARTER_EXPERIMENT}", None, "no command 'rnu'", RUN_COMMAND),
+        ("run port2-down.yml", None, "cannot be read", RUN_COMMAND),
         ("run experiments", None, "another folder", "cd chaos && raftchaos run experiments"),
         ("run nowhere/x.yaml", None, "cannot be read", "raftchaos init"),
         ("run chaos/peer.yaml", None, "contains peer settings", "raftchaos run chaos/experiments"),
@@ -142,11 +144,11 @@ def test_the_peer_to_start_is_that_of_the_project(
 
 def test_several_problems_keep_a_line_each(raftchaos: Callable[..., CliResult]) -> None:
     assert raftchaos("init", *INIT_OPTIONS).code == 0
-    Path(SLOW_EXPERIMENT).write_text(
-        Path(SLOW_EXPERIMENT).read_text().replace(": 200\n", ": 200ms\n").replace(": 30\n", ": 30s\n")
+    Path(STARTER_EXPERIMENT).write_text(
+        Path(STARTER_EXPERIMENT).read_text().replace("proxy:", "proxi:").replace(": 15\n", ": 15s\n")
     )
-    head, *problems, hint = raftchaos("run", SLOW_EXPERIMENT).err.splitlines()
-    assert (head, len(problems)) == (f"error: 2 problems in {SLOW_EXPERIMENT}", 2)
+    head, *problems, hint = raftchaos("run", STARTER_EXPERIMENT).err.splitlines()
+    assert (head, len(problems)) == (f"error: 2 problems in {STARTER_EXPERIMENT}", 2)
     assert hint == f"hint: correct the file, then run it again: `{RUN_COMMAND}`"
 
 
@@ -201,7 +203,7 @@ def test_init_prompts_for_missing_options(
     assert "found the Unix socket" in result.err
     assert "found 'soon', expected milliseconds, such as 300" in result.err
     assert ("Nothing is connected now" in result.err) is not connected
-    (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-slow.yaml")]))
+    (experiment,) = resolve(read_documents([Path("chaos/experiments/redis-down.yaml")]))
     (probe,) = experiment.steady_state
     assert probe.parameters["url"] == "http://127.0.0.1:1/cart"
     assert (probe.expect["status"], probe.expect["belowMs"]) == ([204], 800)
@@ -253,3 +255,12 @@ def test_init_writes_nothing_if_the_command_exits(
     result = raftchaos("init") if is_typed else raftchaos("init", "--service", url, "--", "sh", "-c", script)
     assert (result.code, "| 42" in result.err) == (4, True), result.err
     assert not Path("chaos").exists()
+
+
+def test_repeating_init_keeps_the_options_that_were_added_to_the_scan(raftchaos: Callable[..., CliResult]) -> None:
+    options = ["--service", "http://127.0.0.1:1/", "--depends-on", "127.0.0.1:2"]
+    assert raftchaos("init", *options, "--timeout", "3s").code == 0
+    DEFAULT_CONFIG.write_text(DEFAULT_CONFIG.read_text() + "skip-check: isolation\n")
+    assert raftchaos("init", *options, "--force").code == 0
+    plan = plan_from_arguments([])
+    assert (plan.settings.timeout_seconds, plan.skipped_checks) == (3, ("isolation",))

@@ -12,10 +12,10 @@ from raftchaos.model.schema.names import is_name
 from raftchaos.onboarding.experiments import (
     HealthCriteria,
     PlannedProxy,
-    generate_experiments,
     parse_dependency,
     parse_status,
     plan_proxies,
+    starter_experiment,
 )
 from raftchaos.onboarding.service import Service, container_address, local_address_for, parse_service_location
 
@@ -38,7 +38,7 @@ from raftchaos.onboarding.service import Service, container_address, local_addre
 def test_a_dependency_has_a_name(text: str, name: str, address: str) -> None:
     dependency = parse_dependency(text)
     assert dependency == (name, address)
-    assert is_name(f"{name}-100-flapping")
+    assert is_name(f"{name}-100-down")
 
 
 @pytest.mark.parametrize(
@@ -106,19 +106,15 @@ def test_a_proxy_that_the_service_uses_stays_where_it_is() -> None:
 
 @pytest.mark.parametrize("service", [parse_service_location("http://shop/cart?a=b#c"), Service("::1", 50051, "")])
 def test_the_experiments_are_valid(service: Service) -> None:
-    experiments = generate_experiments(
-        service, HealthCriteria(200, 1500), "node-1", [PlannedProxy("redis", "127.0.0.1:16379", "127.0.0.1:6379")]
-    )
-    assert list(experiments) == ["redis-slow", "redis-hangs", "redis-down", "redis-flapping"]
+    document = starter_experiment(service, HealthCriteria(200, 1500), "node-1", "redis")
     spec = {"baseUrl": "http://shop", "requests": [{"name": "cart", "path": "/cart", "expect": {"belowMs": 1500}}]}
     application = {"apiVersion": "raftchaos.io/v1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec}
     application_files = ApplicationFiles(lambda _: json.dumps(application))
-    for name, document in experiments.items():
-        (resolved,) = resolve(load_files([(name, json.dumps(document))], application_files=application_files))
-        (probe,) = resolved.steady_state
-        assert probe.type == ("http" if service.url else "tcp")
-        assert probe.expect["belowMs"] == 1500
-        assert resolved.steps[0].faults[0].parameters["proxy"] == ["redis"]
+    (resolved,) = resolve(load_files([("redis-down", json.dumps(document))], application_files=application_files))
+    (probe,) = resolved.steady_state
+    assert probe.type == ("http" if service.url else "tcp")
+    assert probe.expect["belowMs"] == 1500
+    assert resolved.steps[0].faults[0].parameters["proxy"] == ["redis"]
 
 
 def test_a_container_is_found_by_the_proxy_of_docker() -> None:
