@@ -141,7 +141,7 @@ _idle_timer: asyncio.TimerHandle | None = None
 
 
 def prepare() -> None:
-    """Start a worker ahead of the first document, without waiting for it."""
+    """Start a worker ahead of the first document, without waiting for it. This needs a running event loop."""
     # If this fails, the first validation tries again and reports the error.
     with contextlib.suppress(OSError):
         _idle_workers.append(_spawn_worker())

@@ -64,8 +64,6 @@ def run(
     Raises:
         RaftchaosError: If an error stops the peer.
     """
-    if eager:
-        validator_pool.prepare()
     # Register the fault types of installed plugins.
     packages.load()
     _raise_descriptor_limit()
@@ -93,6 +91,8 @@ class _StopRequestedError(Exception):
 async def _run(
     settings: PeerSettings, directory: DataDirectory, token_text: str, usage_lock: UsageLock | None, *, eager: bool
 ) -> None:
+    if eager:
+        validator_pool.prepare()
     stop_requested = asyncio.Event()
     _install_signal_handlers(stop_requested)
     clock = SystemClock()
