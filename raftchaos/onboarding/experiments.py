@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 
 from msgspec import ValidationError, convert
 
+from raftchaos.config import sanitize_name
 from raftchaos.errors import UsageError
 from raftchaos.model.schema.names import is_name
 from raftchaos.model.schema.values import StatusPattern
@@ -188,7 +189,7 @@ def starter_experiment(service: Service, criteria: HealthCriteria, node: str, de
     application = {"application": f"../{APPLICATION_FILE_NAME}"} if service.url else {}
     probe = {"request": EVERY_REQUEST} if service.url else _tcp_probe(service, criteria.below_ms or DEFAULT_BELOW_MS)
     outage = {
-        "name": f"{dependency} down",
+        "name": "outage",
         "scenario": "reset_peer",  # Unlike connection_refused, it also closes the open connections of a pool.
         "durationSeconds": _OUTAGE_SECONDS,
         "parameters": {"proxy": dependency},
@@ -196,7 +197,7 @@ def starter_experiment(service: Service, criteria: HealthCriteria, node: str, de
     return {
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
-        "metadata": {"name": f"{dependency}-down"},
+        "metadata": {"name": sanitize_name(f"{dependency}-down")},
         "spec": {
             "description": f"Does the service recover after {dependency} was down?",
             "targetNodes": {"names": [node]},
