@@ -16,6 +16,8 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
+from raftchaos.scan.workloads.http.sources import mask_tokens
+
 _MAX_LENGTH: Final = 200
 """A longer command would hide the finding."""
 _OMITTED_OPTIONS: Final = frozenset({"replay", "reports", "accepted", "update_accepted", "output", "program"})
@@ -53,7 +55,7 @@ def replay_arguments(context: click.Context) -> list[str] | None:
 
 def _is_public_value(option: str, value: str) -> bool:
     if option in ("urls", "peers"):
-        return _PLAIN_REQUEST.fullmatch(value) is not None
+        return _PLAIN_REQUEST.fullmatch(value) is not None and mask_tokens(value) == value
     if option in ("enqueue", "done_command"):
         return _is_public_command(shlex.split(value))
     return option in _PUBLIC_OPTIONS or os.path.exists(value)

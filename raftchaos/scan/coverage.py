@@ -116,6 +116,8 @@ class Coverage:
         if passed_trials and not gaps:
             return Case(check, site, CaseStatus.PASSED, passed_trials)
         reason = next(iter(gaps or exemptions), Gap.NOT_PLANNED)
+        if reason is Gap.CANCELED:  # A workload does not know why its learning was cut short.
+            reason = unfinished
         if isinstance(reason, Gap):
             return Case(check, site, CaseStatus.NOT_TESTED, reason=reason)
         status = CaseStatus.NOT_TESTED if gaps else CaseStatus.NOT_APPLICABLE

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
@@ -21,7 +21,7 @@ from raftchaos.scan.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.coverage import Coverage, fingerprint
 from raftchaos.scan.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.replay import Replay
-from raftchaos.scan.results import ScanResult
+from raftchaos.scan.results import Finding, ScanResult
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.base import AnyHistory, Workload
 
@@ -30,7 +30,7 @@ log = logging.getLogger(__name__)
 _QUICK_TRIAL_SECONDS: Final = 0.5
 """A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
 _MAX_FAILED_REPRODUCTIONS: Final = 2
-"""How often a weakness that does not reproduce is tried in one kind of trial, before it is given up."""
+"""How often a weakness that does not reproduce is tried in one kind of trial of a request, before it is given up."""
 
 
 class _Reproduction(Enum):
@@ -62,6 +62,9 @@ class Engine:
         replay: Replay | None = None,
     ) -> None:
         self._workload = workload
+        self._aftermath_checks = {
+            check.name for check in checks if check.judges_aftermath and (replay is None or replay.check == check.name)
+        }
         self._budget_seconds = budget_seconds
         self._on_event = on_event
         self._coverage = Coverage()
@@ -72,7 +75,7 @@ class Engine:
         self._canceled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
         self._disturbed_dependencies: set[str] = set()
-        self._failed_reproductions: defaultdict[tuple[str, object], list[_Reproduction]] = defaultdict(list)
+        self._failed_reproductions: Counter[tuple[str, str, object]] = Counter()
 
     def cancel(self) -> None:
         """Make `run` stop, and return what it has found so far."""
@@ -89,6 +92,8 @@ class Engine:
         findings = self._coverage.findings(dependencies)
         if stopped_by is None and self._coverage.errors.failed_checks:
             stopped_by = Gap.CHECK_FAILED
+        if stopped_by is None and self._has_unexplained_damage(findings):
+            stopped_by = Gap.UNEXPLAINED_DAMAGE
         result = ScanResult(
             dependencies=dependencies,
             findings=findings,
@@ -99,6 +104,10 @@ class Engine:
             stopped_by=stopped_by,
         )
         return self._workload.complete(self._agenda.complete(result))
+
+    def _has_unexplained_damage(self, findings: Sequence[Finding]) -> bool:
+        is_explained = any(finding.check in self._aftermath_checks for finding in findings)
+        return bool(self._aftermath_checks) and self._workload.has_seen_damage() and not is_explained
 
     async def _run_within_budget(self) -> Gap | None:
         scanning = asyncio.create_task(self._scan())
@@ -234,13 +243,14 @@ class Engine:
         key = fingerprint(check.name, history.trial, judgment)
         if self._coverage.is_known(key):
             return judgment
-        failures = self._failed_reproductions[key, self._workload.kind_of(history.trial)]
-        if len(failures) >= _MAX_FAILED_REPRODUCTIONS:
+        # Requests may have pools and backoffs of their own, so a failed reproduction in one says nothing of another.
+        similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))
+        if self._failed_reproductions[similar_trials] >= _MAX_FAILED_REPRODUCTIONS:
             return Gap.NOT_REPRODUCED
         reproduction = await self._reproduce(check, history, judgment)
         if reproduction is _Reproduction.CONFIRMED:
             return judgment
-        failures.append(reproduction)
+        self._failed_reproductions[similar_trials] += 1
         # A weakness that disappears when the service is given more time was only a delay.
         if judgment.grace_seconds and reproduction is _Reproduction.REFUTED:
             return None

@@ -231,6 +231,10 @@ class _FaultSetTrial(NamedTuple):
         return self.name.encode()
 
     @property
+    def replay_key(self) -> bytes:
+        return self.key
+
+    @property
     def site(self) -> Site:
         return Site(event=self.name)
 
@@ -383,13 +387,13 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
         """Call the function several times without faults, and return the proxies that any of the calls reached."""
         reached_per_call = []
         for call_number in range(1, _REPETITIONS + 1):
-            trial = await self._run_trial(())
-            if trial.error is not None:
+            call = await self._run_trial(())
+            if call.error is not None:
                 problem = "fails" if call_number == 1 else f"is flaky: call {call_number} failed"
                 raise self._exploration_error(
-                    f"the function {problem} without any fault: {_format_error(trial.error)}; fix that first"
-                ) from trial.error
-            reached_per_call.append(trial.reached_proxies)
+                    f"the function {problem} without any fault: {_format_error(call.error)}; fix that first"
+                ) from call.error
+            reached_per_call.append(call.reached_proxies)
         self._baseline_proxies = frozenset.intersection(*reached_per_call)
         reached_proxies = frozenset.union(*reached_per_call)
         if reached_proxies.isdisjoint(proxy.name for proxy, _ in self._faults.values()):
@@ -398,19 +402,19 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
 
     async def _test_fault_set(self, faults: FaultSet) -> _Call:
         """Call the function under a set of faults, and record the set as a weak spot, as held or as not tried."""
-        trial = await self._run_trial(faults)
-        if trial.error is not None:
-            await self._confirm(faults, trial.error)
+        call = await self._run_trial(faults)
+        if call.error is not None:
+            await self._confirm(faults, call.error)
             self.weak_spots.append(faults)
-            self.weak_spots.errors[faults] = trial.error
-        elif trial.ineffective_faults:
+            self.weak_spots.errors[faults] = call.error
+        elif call.ineffective_faults:
             self.warnings.append(
-                f"{_format_fault_set(trial.ineffective_faults)} touched nothing, so {_format_fault_set(faults)} was "
+                f"{_format_fault_set(call.ineffective_faults)} touched nothing, so {_format_fault_set(faults)} was "
                 "not tried: a cache may have answered, or the fault is for a different protocol"
             )
         else:
             self.weak_spots.held.append(faults)
-        return trial
+        return call
 
     async def _confirm(self, faults: FaultSet, first_error: BaseException) -> None:
         """Check that the function always fails under the whole set, and passes if any one fault is removed."""
@@ -464,18 +468,18 @@ class _Search(Workload[BaseCheck, _FaultSetTrial, _FaultSetHistory]):
         deadline = now() + timeout
         unreached_proxies = self._baseline_proxies
         for call_count in itertools.count(1):
-            trial = await self._run_trial(())
-            unreached_proxies -= trial.reached_proxies
-            if trial.error is None and not unreached_proxies:
+            call = await self._run_trial(())
+            unreached_proxies -= call.reached_proxies
+            if call.error is None and not unreached_proxies:
                 return
             if now() >= deadline and call_count >= _REPETITIONS:
                 unreached_labels = ", ".join(label for name, label in self._labels.items() if name in unreached_proxies)
-                symptom = f"fails ({_format_error(trial.error)})" if trial.error else f"does not use {unreached_labels}"
+                symptom = f"fails ({_format_error(call.error)})" if call.error else f"does not use {unreached_labels}"
                 raise self._exploration_error(
                     f"the function has not recovered {timeout:g} s after {_format_fault_set(faults)} was reverted: "
                     f"it still {symptom}; "
                     "let it reconnect, reset its circuit breakers and caches, or raise recover_within_seconds"
-                ) from trial.error
+                ) from call.error
             await asyncio.sleep(_RECOVERY_POLL_SECONDS)
 
     def _down_fault(self, proxy: Proxy) -> ProxyFault:

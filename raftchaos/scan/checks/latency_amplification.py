@@ -14,7 +14,7 @@ from raftchaos.model.calls import Call
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.records.record import Count, Finite
 from raftchaos.report import fixes
-from raftchaos.scan.cases import Gap, NotApplicable
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -29,6 +29,7 @@ _MIN_SEQUENTIAL_CALLS: Final = 20
 """The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""
 _ADDED_LATENCY_SECONDS: Final = 0.02
 """The round-trip time to a database in a neighboring region, or to a busy one."""
+_ENDED_EARLY: Final = NotTested("ended_early", "the added latency made the request fail before its last call")
 
 
 class SequentialCalls(Evidence, frozen=True, tag="sequential_calls"):
@@ -68,7 +69,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     responded_at = history.sent_at + history.seconds
     length = _longest_sequence(call for call in calls if call.started_at < responded_at)
     if length < _MIN_SEQUENTIAL_CALLS:
-        return None
+        return None if history.outcome.is_good else _ENDED_EARLY
     # The learned time can be much too long, because it was measured while the service was still warming up.
     seconds_without_delay = max(history.seconds - length * _ADDED_LATENCY_SECONDS, 0.0)
     normal_seconds = min(profile.seconds, seconds_without_delay)

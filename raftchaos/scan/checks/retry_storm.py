@@ -14,7 +14,7 @@ from raftchaos.model.calls import CONNECT_CALL, Call, CallKind, CallOutcome, Cal
 from raftchaos.records.record import Count, Finite
 from raftchaos.report import fixes
 from raftchaos.report.text import format_duration
-from raftchaos.scan.cases import Gap
+from raftchaos.scan.cases import Gap, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
@@ -37,6 +37,9 @@ _AWS_LIBRARY_PREFIXES: Final = ("boto", "aws-", "aiobotocore")
 """The services of AWS ask for a pause by an error code rather than by the header, so their clients may ignore it."""
 _CONNECTIONS_PER_CALL: Final = 2
 """The connections that one call may cause during an outage: its own, and one to write a fallback value to a cache."""
+_MAY_BE_SEPARATE_CALLS: Final = NotTested(
+    "may_be_separate_calls", "the request connected many times without a pause, but perhaps for different calls"
+)
 
 
 class RapidRetries(Evidence, frozen=True, tag="rapid_retries"):
@@ -76,13 +79,15 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     failing_call = profile.all_calls.get((trial.dependency, trial.call))
     is_connecting = failing_call is None or failing_call.is_setup
     if is_connecting:
-        attempts = _repeated_connections(calls, profile.calls_to(trial.dependency))
+        attempts = [call for call in calls if call.kind is CallKind.CONNECT]
     else:
         attempts = _repeated_calls(calls, profile)
-    if not attempts or statistics.median(_pauses(attempts, calls)) >= _MIN_PAUSE_SECONDS:
+    if len(attempts) < _MIN_ATTEMPTS or statistics.median(_pauses(attempts, calls)) >= _MIN_PAUSE_SECONDS:
         return None
     if is_connecting and knowledge.background.uses(trial.dependency):
         return Gap.UNATTRIBUTED_CALL
+    if is_connecting and not _has_excess_connections(attempts, profile.calls_to(trial.dependency)):
+        return _MAY_BE_SEPARATE_CALLS
     duration = attempts[-1].started_at - attempts[0].started_at
     return Weakness(Severity.MEDIUM, RapidRetries(len(attempts), duration), "rapid_retries")
 
@@ -107,11 +112,10 @@ def _repeated_calls(calls: Sequence[Call], profile: RequestProfile) -> list[Call
     return attempts if is_storm else []
 
 
-def _repeated_connections(calls: Sequence[Call], normal_calls: Sequence[DistinctCall]) -> list[Call]:
-    """Return the attempts to connect if there are far more than the request has calls, or else an empty list."""
-    attempts = [call for call in calls if call.kind is CallKind.CONNECT]
+def _has_excess_connections(attempts: Sequence[Call], normal_calls: Sequence[DistinctCall]) -> bool:
+    """Return whether there are far more attempts to connect than the request has calls."""
     expected = _CONNECTIONS_PER_CALL * sum(call.max_count for call in normal_calls)
-    return attempts if expected and len(attempts) >= _MIN_ATTEMPTS * expected else []
+    return expected > 0 and len(attempts) >= _MIN_ATTEMPTS * expected
 
 
 def _pauses(attempts: Sequence[Call], calls: Sequence[Call]) -> list[float]:
@@ -130,12 +134,14 @@ def _judge_retry_after(history: History, profile: RequestProfile) -> Weakness | 
     normal = profile.distinct_call(rejected) if rejected else None
     if rejected is None or normal is None:
         return None
-    same_calls = [
-        call for call in history.calls if call_key(call) == call_key(rejected) and call.digest == rejected.digest
-    ]
-    if len(same_calls) <= normal.max_repetitions:
-        return None
-    waited = same_calls[-1].started_at - rejected.started_at
+    same_name = [call for call in history.calls if call_key(call) == call_key(rejected)]
+    attempts = [call for call in same_name if call.digest == rejected.digest]
+    if len(attempts) <= normal.max_repetitions:
+        # A retry may have new content, such as a timestamp. It then shows only in the number of calls.
+        if len(same_name) <= normal.max_count:
+            return None
+        attempts = same_name
+    waited = attempts[-1].started_at - rejected.started_at
     if waited >= _RETRY_AFTER_TOLERANCE * _RETRY_AFTER_SECONDS:
         return None
     return Weakness(Severity.LOW, RetryAfterIgnored(_RETRY_AFTER_SECONDS, waited), "retry_after_ignored")

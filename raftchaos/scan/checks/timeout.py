@@ -46,7 +46,12 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def _timeouts_may_add_up(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> bool:
     """Return whether each call has a timeout, but the request tries so often that it may still wait too long."""
     past_trials = knowledge.past_trials(profile.name, dependency)
-    waits = [past.seconds for past in past_trials if past.trial.procedure is Procedure.HOLD]
+    held = [past for past in past_trials if past.trial.procedure is Procedure.HOLD]
+    # A request that needs the dependency, yet survives a held call, has tried again. It may do so without limit.
+    is_required = any(past.trial.stage is Stage.OUTAGE and not past.outcome.is_good for past in past_trials)
+    if is_required and any(past.outcome.is_good for past in held):
+        return True
+    waits = [past.seconds for past in held]
     attempts = [past.affected_calls for past in past_trials if past.trial.has_fault("reset_peer")]
     if not waits or not attempts:
         return False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 from functools import cached_property
+from http import HTTPStatus
 
 from msgspec.structs import replace
 
@@ -56,3 +57,9 @@ class Outcome(Record, frozen=True, dict=True):
         outcome = replace(self)
         outcome.__dict__["content"] = content
         return outcome
+
+    @property
+    def blames_client(self) -> bool:
+        """Whether the response has an unexpected status of the class 4xx."""
+        is_client_error = HTTPStatus.BAD_REQUEST <= (self.status or 0) < HTTPStatus.INTERNAL_SERVER_ERROR
+        return self.kind is OutcomeKind.BAD_STATUS and is_client_error

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from raftchaos.model.calls import Call
 from raftchaos.scan.cases import Gap
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.trials import Trial
 
 
@@ -72,6 +72,8 @@ class History:
         """The reason why no check can pass the trial, or None."""
         if not self.took_effect:
             return Gap.CALL_NOT_HIT
+        if self.outcome.kind is OutcomeKind.NO_CONNECTION and self.recovery.exit_code is not None:
+            return Gap.SERVICE_EXITED
         return None if self.has_all_calls else Gap.TOO_MANY_CALLS
 
     @property

@@ -62,7 +62,9 @@ class Health:
         self._is_broken = False
         self._restarts = 0
         self._runs_tests = not any(request.is_concurrent for request in requests.values())
-        self._gap_if_broken = Gap.TESTS_FAIL if self._runs_tests else Gap.SERVICE_DOWN
+        self._last_recovery = Recovery()
+        self.was_ever_down = False
+        """Whether the service has exited, or a request has kept failing, at any time."""
         self.fatal_dependencies: set[str] = set()
         """The dependencies from whose faults the service is known not to recover."""
 
@@ -99,7 +101,7 @@ class Health:
         if not self._is_broken:
             return
         if self._service is None or (self._restarts >= _MAX_RESTARTS and not self._runs_tests):
-            raise ScanStopped(self._gap_if_broken)
+            raise ScanStopped(self._why_broken())
         self._restarts += 1
         if not self._runs_tests:
             self._on_event(ServiceRestarting())
@@ -125,7 +127,18 @@ class Health:
         for name in names:
             await self._requests[name].prepare()
             if not (await self._probe(name, self._knowledge.settings.startup_seconds, 1)).is_complete:
-                raise ScanStopped(self._gap_if_broken)
+                raise ScanStopped(self._why_broken())
+
+    def _why_broken(self) -> Gap:
+        """Return the reason to end the scan if the service stays as it was last seen."""
+        if self._runs_tests:
+            return Gap.TESTS_FAIL
+        recovery = self._last_recovery
+        keeps_failing = not recovery.succeeds and recovery.exit_code is None
+        # An expired token, or a stock that the scan has used up, looks the same as damage.
+        if keeps_failing and recovery.last_failure is not None and recovery.last_failure.blames_client:
+            return Gap.REQUEST_REJECTED
+        return Gap.SERVICE_DOWN
 
     def _recovery_seconds(self, name: str) -> float:
         seconds = self._knowledge.settings.recovery_seconds
@@ -169,6 +182,8 @@ class Health:
 
         is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at)
         recovery = Recovery(now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code)
+        self._last_recovery = recovery
+        self.was_ever_down |= not self._runs_tests and (not recovery.succeeds or exit_code is not None)
         self._bypassed.update((name, dependency) for dependency in unused)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)

@@ -51,6 +51,10 @@ _GAPS: Final = {
     Gap.SHARED_CALL: "the call carries no data, and was tried in two similar requests instead. Scan a request alone "
     "to try all of its calls",
     Gap.SERVICE_DOWN: "the service was down, and could not be restarted",
+    Gap.SERVICE_EXITED: "the service exited instead of responding. Fix that first",
+    Gap.REQUEST_REJECTED: "the service began to reject a request with a 4xx status. Check whether its token has "
+    "expired, or the scan has used up a quota or a stock",
+    Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",

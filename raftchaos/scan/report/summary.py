@@ -35,6 +35,8 @@ _EARLY_ENDINGS: Final = {
     Gap.OUT_OF_TIME: "ran out of time",
     Gap.REQUEST_FAILS: "left out a request that fails even without faults",
     Gap.SERVICE_DOWN: "ended early, because the service was down",
+    Gap.REQUEST_REJECTED: "ended early, because the service kept rejecting a request with a 4xx status",
+    Gap.UNEXPLAINED_DAMAGE: "saw the service exit or stay broken, but found no fault that does so again",
     Gap.TESTS_FAIL: "ended, because the tests no longer passed without faults",
     Gap.NO_EFFECT: "could not make any fault reach the worker's connections",
     Gap.CALL_GONE: "did not see the call of this finding. Pass the same requests, or scan again without --replay",

@@ -112,6 +112,10 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
         """Return a value that is equal for trials so similar that a failed reproduction in one stands for all."""
         return trial.key
 
+    def has_seen_damage(self) -> bool:
+        """Return whether the target has exited or stayed broken at any time, even if no trial could be blamed."""
+        return False
+
     def note_damage(self, history: HistoryT) -> None:
         """Take into account that the aftermath of a trial is a finding."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
@@ -12,13 +13,14 @@ import msgspec
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
+from raftchaos.model.calls import CallKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning import faults, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import Occurrence
+from raftchaos.scan.planning.learning import Occurrence, RequestProfile
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
@@ -42,6 +44,9 @@ _COLD_TRIALS_SECONDS: Final = 15.0
 _MAX_LISTED_CALLS: Final = 50
 _UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
+_MAY_SHARE_CACHE: Final = NotTested(
+    "may_share_cache", "it made no call, perhaps because an earlier request had filled a cache. Name it first"
+)
 _MAY_BE_CACHED: Final = NotTested(
     "may_be_cached", "it made no call, perhaps because of a cache. Let the scan start the service"
 )
@@ -56,6 +61,10 @@ class Service:
     """Its process, if the scan has started it and may restart it."""
     warm_up: WarmUp = field(default_factory=WarmUp)
     skipped_requests: Sequence[SkippedRequest] = ()
+
+
+def _may_fill_cache(profile: RequestProfile) -> bool:
+    return any(call.occurrence is Occurrence.AFTER_START and call.kind is CallKind.READ for call in profile.other_calls)
 
 
 def _sends_repeatedly(item: Trial | Exemption) -> bool:
@@ -130,7 +139,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
             return Gap.CANCELED
         if not self._knowledge.profiles[site.request].outcome.is_good:
             return Gap.REQUEST_FAILS
-        return _MAKES_NO_CALL if self._health.can_restart else _MAY_BE_CACHED
+        if not self._health.can_restart:
+            return _MAY_BE_CACHED
+        earlier = itertools.takewhile(lambda other: other.name != site.request, self._knowledge.working_profiles)
+        return _MAY_SHARE_CACHE if any(map(_may_fill_cache, earlier)) else _MAKES_NO_CALL
 
     def exploratory_trials(self) -> Iterable[Trial]:
         return [
@@ -234,9 +246,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         """If the service turns out to be down for good, have the trial that left it so judged once more."""
         try:
             yield
-        except ScanStopped:
-            if self._last_history is not None and not self._last_history.recovery.is_complete:
-                self._revisions.append(self._last_history)
+        except ScanStopped as stop:
+            last = self._last_history
+            if stop.reason is not Gap.REQUEST_REJECTED and last is not None and not last.recovery.is_complete:
+                self._revisions.append(last)
             raise
 
     def take_revisions(self) -> Sequence[History]:
@@ -270,6 +283,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def kind_of(self, trial: Trial) -> Stage:
         return trial.stage
+
+    def has_seen_damage(self) -> bool:
+        return self._health.was_ever_down
 
     def note_damage(self, history: History) -> None:
         if not history.recovery.is_complete:

@@ -26,6 +26,7 @@ def test_harmless_arguments_are_repeated(tmp_path: Path, monkeypatch: pytest.Mon
     "line",
     [
         "--url http://ada:s3cret@localhost/cart",
+        "--url http://localhost/hooks/s3cret0123456789abcdef",
         "--url http://localhost/cart?t=s3cret",
         "--url 'POST http://localhost/cart pin=1234'",
         "--url http://localhost/cart --header 'X-Key: s3cret'",

@@ -80,7 +80,7 @@ def test_a_slow_command_lacks_a_timeout_only_if_its_call_is_pending(has_pending_
 @pytest.mark.parametrize(("attempts", "hangs"), [(4, True), (2, False)])
 def test_a_whole_dependency_hangs_only_if_timeouts_may_add_up(attempts, hangs):
     knowledge = knowledge_of(CART)
-    knowledge.remember(History(planned(timeout, CART)[0], good(), 3.0, took_effect=True))
+    knowledge.remember(History(planned(timeout, CART)[0], bad(), 3.0, took_effect=True))
     failures = in_sequence([sql("SELECT carts", **RESET)] * attempts)
     knowledge.remember(History(faults.outage(CART, ["postgresql"]), bad(), 0.1, took_effect=True, calls=failures))
     assert (faults.hang(CART, "postgresql") in planned(timeout, CART, knowledge)) is hangs

@@ -705,3 +705,60 @@ async def test_a_slow_poller_that_coincides_with_a_send_does_not_prevent_a_pass(
 
     assert build_scan_report(result).verdict is Verdict.PASSED
     assert {case.reason for case in result.cases if case.site.dependency == "b"} == {Gap.NO_CALLS}
+
+
+async def test_a_request_that_retries_only_timeouts_but_without_limit_is_found(dependencies: Dependencies) -> None:
+    async def cart() -> int:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                return 200 if await asyncio.wait_for(dependencies.call("a", timeout=None), 0.1) else 503
+
+    checks = select_checks(Check, only=["timeout"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert "POST /items" not in {case.site.call for case in result.passed}
+    assert fingerprints(result) == {"timeout:a"}
+
+
+@pytest.mark.parametrize("can_restart", [True, False])
+async def test_a_stock_that_the_scan_uses_up_is_no_finding(dependencies: Dependencies, can_restart: bool) -> None:
+    orders = itertools.count()
+
+    async def order() -> int:
+        if not await dependencies.call("a"):
+            return 503
+        return 200 if next(orders) < 10 else 409
+
+    target = FragileService(dependencies) if can_restart else None
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order)], target).run()
+    assert (result.findings, result.stopped_by) == ((), Gap.REQUEST_REJECTED)
+
+
+async def test_an_exit_that_does_not_happen_again_prevents_a_pass(dependencies: Dependencies) -> None:
+    service = FragileService(dependencies)
+    has_exited = False
+
+    async def cart() -> int:
+        nonlocal has_exited
+        if has_exited:
+            return 200 if await dependencies.call("a") else 503
+        status = await service.handle()
+        has_exited = service.exit_code() is not None
+        return status
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], service, checks=checks).run()
+    assert (result.findings, result.stopped_by) == ((), Gap.UNEXPLAINED_DAMAGE)
+
+
+async def test_a_retry_with_new_content_must_respect_retry_after(dependencies: Dependencies) -> None:
+    numbers = itertools.count()
+
+    async def cart() -> int:
+        for _ in range(2):
+            if await dependencies.call("a", query=f"?attempt={next(numbers)}"):
+                return 200
+        return 503
+
+    checks = select_checks(Check, only=["retry_storm"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert fingerprints(result) == {"retry_storm:a:retry_after_ignored"}

@@ -31,6 +31,11 @@ _SELECTOR_FIELDS: Final = frozenset(
     {"action", "controller", "format", "list", "method", "mode", "op", "page", "route", "sort", "title", "type", "view"}
 )
 """The query fields whose values may appear in a name. Any other value may be a secret."""
+_TOKEN: Final = re.compile(
+    r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[\w.:=-]*(?=[a-z]*[0-9])(?=[0-9]*[a-z])[a-z0-9]{16,}[\w.:=-]*",
+    re.IGNORECASE,
+)
+"""A UUID, or a word with a long run of letters and digits. The path of a webhook or a share link has such a secret."""
 
 Headers = Mapping[str, str | SecretReference]
 
@@ -91,7 +96,7 @@ def _declare_url(method: str | None, url: str, body: str | None, headers: Mappin
     step = SequenceRequest(path=path, method=(method or default_method).upper(), headers=dict(headers), body=body)
     if body is not None and parse_json_body(body) is None:
         step = with_default_headers(step, {"Content-Type": FORM_MEDIA_TYPE})
-    return DeclaredRequest(f"{step.method} {path.partition('?')[0]}", origin, (step,))
+    return DeclaredRequest(mask_tokens(f"{step.method} {path.partition('?')[0]}"), origin, (step,))
 
 
 def with_default_headers(step: SequenceRequest, defaults: Headers) -> SequenceRequest:
@@ -125,7 +130,7 @@ def _display_name(request: ApplicationRequest) -> str:
         return request.name
     method_and_path = f"{request.method.upper()} {request.path.partition('?')[0]}"
     is_derived = all(word in method_and_path.lower() for word in re.findall("[a-z]+", request.name.lower()))
-    return method_and_path if is_derived else request.name
+    return mask_tokens(method_and_path) if is_derived else request.name
 
 
 def _headers_without(headers: Headers, pending_names: set[str]) -> Headers:
@@ -153,6 +158,11 @@ def without_duplicates(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequ
         ):
             distinct.append(request)
     return distinct
+
+
+def mask_tokens(name: str) -> str:
+    """Return a name with `{token}` in place of each part that looks randomly generated."""
+    return _TOKEN.sub("{token}", name)
 
 
 def with_unique_names(requests: Iterable[DeclaredRequest]) -> list[DeclaredRequest]:

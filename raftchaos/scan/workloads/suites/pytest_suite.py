@@ -17,7 +17,7 @@ from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import SkippedRequest
 from raftchaos.scan.targets.process import LoggedCommand
 from raftchaos.scan.tracer import now
-from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
+from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH, mask_tokens
 from raftchaos.scan.workloads.requests import Service
 from raftchaos.scan.workloads.suites.command import SuiteFailed
 from raftchaos.scan.workloads.suites.pytest_process import PhaseResult, PytestProcess
@@ -34,7 +34,8 @@ def is_pytest(command: Sequence[str]) -> bool:
 
 def public_name(test_id: str) -> str:
     """Return a test's ID, shortened if it is long. A parameter such as a URL is left out, as it may hold a secret."""
-    if len(test_id) <= MAX_NAME_LENGTH and _PLAIN_TEST_ID.fullmatch(test_id):
+    parameters = test_id.partition("[")[2]
+    if len(test_id) <= MAX_NAME_LENGTH and _PLAIN_TEST_ID.fullmatch(test_id) and mask_tokens(parameters) == parameters:
         return test_id
     suffix = f"[{hashlib.sha256(test_id.encode()).hexdigest()[:_DIGEST_LENGTH]}]"
     return (test_id.partition("[")[0] + suffix)[-MAX_NAME_LENGTH:]
