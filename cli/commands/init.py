@@ -471,7 +471,9 @@ def _show_result(project: _Project, report: ReportWithResult | None, scan_option
         steps.append(_Step(instruction, shlex.join(["raftchaos", "scan", *arguments])))
     if project.experiment_files:
         if report is not None:
-            steps.append(_Step("For experiments, run your service in another terminal", exec_command(scan_options)))
+            # A dependency gets its proxy when the service first connects to it.
+            instruction = "For experiments, run your service in another terminal, and request its pages once"
+            steps.append(_Step(instruction, exec_command(scan_options)))
         steps.append(_Step("See whether it recovers from an outage", _run_command(project, "--wait")))
     files = [str(file) for file in (*project.settings_files, *project.experiment_files)]
     lines = [f"wrote {', '.join(files)}", ""]

@@ -70,7 +70,10 @@ class ProxyFault(CatalogueFault[ProxyParameters]):
             available = ", ".join(node.proxies) or "none"
             raise NotFound(
                 f"found no proxy {', '.join(missing)} for the fault {self.type} (the node has {available})",
-                hint=RunCommand("correct the name, or add the proxy", "raftchaos proxy add NAME LISTEN UPSTREAM"),
+                hint=RunCommand(
+                    "correct the name, let a service under `exec` connect once, or add the proxy",
+                    "raftchaos proxy add NAME LISTEN UPSTREAM",
+                ),
             )
         without_certificate = (
             # `_mitm_proxies` returns the proxies that terminate TLS with a certificate that raftchaos has issued.

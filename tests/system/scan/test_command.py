@@ -273,6 +273,7 @@ def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) 
 
     project.start(start_service)
     wait_until(lambda: probe(project.port)[2] != "ConnectionRefusedError", 60, "the service listens")
+    project.type(f"curl --fail {project.origin}/account")
     assert "verdict passed" in project.type(run_experiment)
 
 
