@@ -61,6 +61,8 @@ class Gap(StrEnum):
     """The trial takes seconds, and the same check already has a finding for this dependency."""
     SHARED_CALL = "shared_call"
     """The call carries no data, and had the same trial in other requests that make it in the same context."""
+    ENOUGH_LOAD = "enough_load"
+    """The trial sends many requests, and others of its kind have used up the time for this dependency."""
     SERVICE_DOWN = "service_down"
     """The service had exited or had not recovered, and could not be restarted."""
     SERVICE_EXITED = "service_exited"

@@ -12,9 +12,10 @@ from typing import Final, TypeVar
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.records.record import Record
-from raftchaos.scan.cases import Exemption, NotApplicable
+from raftchaos.scan.cases import Exemption, NotApplicable, NotTested
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Trial
@@ -78,6 +79,8 @@ class Check(BaseCheck):
     """Is called for every call of every request, and again when all trials have run. No trial runs twice."""
     judge: Callable[[History, RequestProfile, Knowledge], Judgment]
     """Judges every trial whose faults took effect. In a trial of another check, only a `Weakness` counts."""
+    plan_background: Callable[[BackgroundCall, Knowledge], Plan] | None = None
+    """Is called for every subscription and periodic call of the idle service, if the check applies to those."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,3 +111,4 @@ class CheckErrors:
 
 WHOLE_DEPENDENCY: Final = NotApplicable("whole_dependency", "the check tests the whole dependency, at its first call")
 """The plan for the other calls, if a check has one trial for each request and dependency."""
+SERVICE_EXITED: Final = NotTested("service_exited", "the service exited during the trial. Fix that first")

@@ -133,4 +133,5 @@ class NamedSession:
             clients=tuple(
                 replace(client, proxy=names[client.proxy]) for client in trace.clients if client.proxy in names
             ),
+            open_connections={name: trace.open_connections.get(proxy, ()) for proxy, name in names.items()},
         )

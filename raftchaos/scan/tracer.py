@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.model.calls import Call, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.planning.background import BackgroundLog
 from raftchaos.system.clock import SystemClock
 
 now: Final = SystemClock.boot
@@ -37,6 +38,8 @@ class Tracer:
         self.clients: dict[str, ProxyClient] = {}
         """The client of each proxy that has had a connection."""
         self.dropped_calls = 0
+        self.background = BackgroundLog()
+        self._open_connections: dict[str, tuple[int, ...]] = {}
 
     async def inject(self, faults: Iterable[TrialFault]) -> list[TrialFault]:
         """Inject faults in addition to the active ones, and return them with the unique IDs that they were given.
@@ -70,6 +73,12 @@ class Tracer:
             else:
                 self.dropped_calls += 1
         self.clients.update((client.proxy, client) for client in trace.clients)
+        self._open_connections = trace.open_connections
+        self.background.update(trace.calls, set(itertools.chain(*trace.open_connections.values())))
+
+    def count_open_connections(self, dependency: str) -> int:
+        """Return the number of connections that were open at the latest refresh."""
+        return len(self._open_connections.get(dependency, ()))
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float) -> bool:
         """Refresh the trace until a condition holds or `timeout` seconds have passed. Return whether it holds."""

@@ -26,6 +26,8 @@ class TrialFault(Record, frozen=True):
     type: _Name
     parameters: dict[str, Any] = field(default_factory=dict)
     """The parameters as in an experiment document, but without `proxy` and `pulse`."""
+    spares_new_connections: bool = False
+    """Whether the fault affects only the connections that are open at its injection."""
 
 
 class Trace(Record, frozen=True):
@@ -44,6 +46,8 @@ class Trace(Record, frozen=True):
     """The number of calls that are missing from `calls`, because there were too many."""
     effective_faults: tuple[str, ...] = ()
     """The faults in `affected` that have had any effect. Resetting an idle connection is one, but affects no call."""
+    open_connections: dict[str, tuple[Count, ...]] = field(default_factory=dict)
+    """The numbers of the connections that are open now, by their proxy."""
 
 
 def merge_traces(traces: Sequence[Trace]) -> Trace:
@@ -56,4 +60,5 @@ def merge_traces(traces: Sequence[Trace]) -> Trace:
         affected={fault_id: count for trace in traces for fault_id, count in trace.affected.items()},
         dropped_calls=sum(trace.dropped_calls for trace in traces),
         effective_faults=tuple(sorted({fault_id for trace in traces for fault_id in trace.effective_faults})),
+        open_connections={proxy: numbers for trace in traces for proxy, numbers in trace.open_connections.items()},
     )

@@ -20,7 +20,15 @@ _UNPARSED_PROTOCOLS: Final = (CallProtocol.TCP, CallProtocol.TLS)
 class _RecordingToxic(Toxic):
     """Keeps a connection off the fast paths, on which calls are not reported. It does not change any traffic."""
 
-    __slots__ = ()
+    __slots__ = ("_connection", "_open_connections")
+
+    def __init__(self, connection: int, open_connections: set[int]) -> None:
+        super().__init__()
+        self._connection = connection
+        self._open_connections = open_connections
+
+    def on_close(self) -> None:
+        self._open_connections.discard(self._connection)
 
     @property
     def acts_on_bytes_only(self) -> bool:
@@ -43,13 +51,17 @@ class CallRecorder(TrafficFault):
         self._dropped_count = 0
         self._protocol: CallProtocol | None = None
         self._client_library = b""
+        self.open_connections: set[int] = set()
 
     @property
     def needs_calls(self) -> bool:
         return True
 
-    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic:
-        return _RecordingToxic()
+    def create_toxic(self, connection_number: int, client: ClientInfo, now: float) -> Toxic | None:
+        if client.calls is None:
+            return None
+        self.open_connections.add(client.calls.connection)
+        return _RecordingToxic(client.calls.connection, self.open_connections)
 
     def on_call_changed(self, call: ActiveCall) -> None:
         description = call.description

@@ -37,11 +37,11 @@ class CallTracker:
     """The calls of one connection."""
 
     __slots__ = (
-        "_connection",
         "_fault_by_toxic",
         "_open_calls",
         "_undelivered_calls",
         "client_library",
+        "connection",
         "current",
         "is_active",
         "now",
@@ -49,7 +49,7 @@ class CallTracker:
     )
 
     def __init__(self) -> None:
-        self._connection = next(_CONNECTION_IDS)
+        self.connection = next(_CONNECTION_IDS)
         self._fault_by_toxic: Mapping[Toxic, TrafficFault] = {}
         self._open_calls: dict[ActiveCall, None] = {}  # The calls whose client has no reply yet, as an ordered set.
         self._undelivered_calls: list[ActiveCall] = []  # The open calls whose reply is complete.
@@ -93,7 +93,7 @@ class CallTracker:
                 fault.on_call_untracked()
             self.current[UPSTREAM] = None
             return None
-        call = ActiveCall(next(_CALL_IDS), self._connection, description, previous_name, now)
+        call = ActiveCall(next(_CALL_IDS), self.connection, description, previous_name, now)
         call.client_library = self.client_library
         call.content_hash.update(content)
         self.current[UPSTREAM] = call

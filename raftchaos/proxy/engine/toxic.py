@@ -62,6 +62,8 @@ ShapeFunction = Callable[[int, Exchange | None, float, bytes], TimedChunks]
 class ConnectionCalls(Protocol):
     """The part of a connection's `CallTracker` that faults use."""
 
+    connection: int
+    """The number of the connection in the trace."""
     current: list[ActiveCall | None]
     """For each direction, the call to which the data that is emitted now belongs."""
 
@@ -324,6 +326,8 @@ class TrafficFault(ABC):
     """The Kubernetes health probes that the fault must not affect."""
     trial_id = ""
     """The ID under which the trace of a scan lists this fault, or "" if the fault is not part of a scan."""
+    spares_new_connections = False
+    """Whether a scan has limited the fault to the connections that were open at its injection."""
 
     def __init_subclass__(cls) -> None:
         if "type" in vars(cls):
@@ -378,7 +382,8 @@ class TrafficFault(ABC):
         connection_number = self._next_connection_number
         self._next_connection_number += 1
         self.effect.connections_seen += 1
-        if not self.match.matches_connection(client.address, client.host):
+        is_spared = self.spares_new_connections and client.is_new
+        if is_spared or not self.match.matches_connection(client.address, client.host):
             self.count_unmatched()
             return None
         if self._connect_selector is not None and not (client.is_new and self._connect_selector.selects(CONNECT_CALL)):

@@ -42,7 +42,7 @@ _REPLICA_ROLE_REPLY: Final = b"*5\r\n$5\r\nslave\r\n$9\r\n127.0.0.1\r\n:0\r\n$9\
 
 
 class _ServerState(NamedTuple):
-    """A state in which a server rejects some commands. Exactly one of the two flags is set."""
+    """A state in which a server rejects some commands. At most one of the two flags is set."""
 
     message: str
     rejected_flag: CommandFlag | None = None
@@ -96,6 +96,7 @@ _SERVER_STATES: Final = {
         allowed_flag=CommandFlag.ALLOW_BUSY,
     ),
     "tryagain": _ServerState("TRYAGAIN Multiple keys request during rehashing of slot", CommandFlag.HAS_KEYS),
+    "miss": _ServerState(""),
 }
 _READONLY_REPLY: Final = f"-{_SERVER_STATES['readonly'].message}\r\n".encode()
 
@@ -113,6 +114,7 @@ class RedisError(RefusingFault):
     def __init__(self, parameters: RedisErrorParameters, seed: int) -> None:
         super().__init__(parameters, seed)
         self._state = _SERVER_STATES[parameters.error]
+        self._forges_misses = parameters.error == "miss"
         match = parameters.match
         self._command_globs = [Glob(name.lower()) for name in match.command or ()] if match else []
         self._key_globs = [Glob(key) for key in match.key or ()] if match else []
@@ -122,7 +124,7 @@ class RedisError(RefusingFault):
         self._set_product("Redis")
         self._asking_connections = 0
         self._open_queries: dict[bytes, ServerQuery] = {}
-        if self._state_selects_commands:
+        if self._state_selects_commands and not self._forges_misses:
             self._open_queries[_COMMAND_QUERY] = ServerQuery(_COMMAND_QUERY, self._on_command_reply)
         if _PRODUCT_PLACEHOLDER in self._state.message:
             self._open_queries[_HELLO_QUERY] = ServerQuery(_HELLO_QUERY, self._on_hello_reply)
@@ -161,7 +163,18 @@ class RedisError(RefusingFault):
 
     # ---- Judging commands
 
+    def hides_key(self, request: RedisCommand) -> bool:
+        """Return whether the fault forges misses, and `match` selects this lookup."""
+        conditions = ((self._command_globs, request.name), (self._key_globs, request.argument))
+        return (
+            self._forges_misses
+            and bool(request.argument)
+            and all(not globs or any(glob.matches(text) for glob in globs) for globs, text in conditions)
+        )
+
     def error_reply(self, request: RedisCommand) -> bytes | None:
+        if self._forges_misses:
+            return None
         # `request.argument` is the command's first argument, which is nearly always its key.
         if self._key_globs and not any(glob.matches(request.argument) for glob in self._key_globs):
             error = None
@@ -274,6 +287,13 @@ class _RedisErrorToxic(RefusingToxic, RedisToxic):
             return reply
         self._count_affected(call)
         return error
+
+    def hides_key(self, request: RedisCommand) -> bool:
+        call = self._client.current_call
+        if not self._fault.hides_key(request) or self._fault.skips_call(call) or not self._is_selected():
+            return False
+        self._count_affected(call)
+        return True
 
     def unblock(self, name: str) -> bytes | None:
         if not (self._fault.unblocks(name) and self._is_selected()):

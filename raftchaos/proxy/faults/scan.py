@@ -113,6 +113,7 @@ class Scan(TrafficFault):
         except ValueError as error:
             raise FaultRefused(f"the fault {definition.id!r} cannot be injected: {error}") from None
         fault.trial_id = definition.id
+        fault.spares_new_connections = definition.spares_new_connections
         fault.effect.delays = self.effect.delays
         return HostedFault(definition, fault)
 
@@ -132,6 +133,7 @@ class Scan(TrafficFault):
             max_calls -= len(recorded.calls)
             clients = () if recorded.client is None else (recorded.client,)
             traces.append(Trace(recorded.calls, clients, dropped_calls=recorded.dropped_calls))
+            traces.append(Trace(open_connections={proxy: tuple(recorder.open_connections)}))
             if recorder.has_more:
                 has_more = True
             elif proxy not in proxies:

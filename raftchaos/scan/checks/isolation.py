@@ -12,7 +12,7 @@ from raftchaos.model.api.scan_report import Severity
 from raftchaos.records.record import Count, Finite, Texts
 from raftchaos.report.text import format_names
 from raftchaos.scan.cases import Gap, NotTested
-from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import SERVICE_EXITED, WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -59,13 +59,13 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     if history.recovery.exit_code is not None:
-        return NotTested("service_exited", "the service exited during the trial. Fix that first")
+        return SERVICE_EXITED
     blocked = [response for response in history.bystanders if not response.outcome.is_good]
     if not blocked:
         return None
     evidence = OtherRequestsBlocked(
         tuple(response.request for response in blocked),
-        faults.CONCURRENT_REQUESTS,
+        history.concurrent_sends,
         max(response.seconds for response in blocked),
     )
     return Weakness(Severity.MEDIUM, evidence)

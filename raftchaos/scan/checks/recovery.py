@@ -52,6 +52,7 @@ _CAUSES: Final = {
 _PAST_FAULTS: Final = {
     "reset_peer": "a connection to {} was reset",
     "lose_reply": "a reply from {} was lost",
+    "http_modify": "a reply from {} was cut short",
     "half_open": "the open connections to {} went silent",
     "blackhole": "{} hung for a while",
 }
@@ -159,7 +160,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    request = request_label(finding.site.request)
+    request = request_label(finding.site.request) if finding.site.request else "a pause between requests"
     name = without_backticks(dependency.name)
     evidence: LaterRequestsFailed | NeverRecovered | ServiceExited = finding.evidence
     client = client_advice(dependency)

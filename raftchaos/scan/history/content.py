@@ -13,6 +13,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from raftchaos.model.faults.proxy.http_modify import FRAMING_HEADERS
+
 WHOLE_BODY: Final = "$"
 """The path of the root of a JSON document, and of a body that is not JSON."""
 
@@ -23,15 +25,19 @@ class Content:
 
     hashes: Mapping[str, int] = field(default_factory=dict)
     """The hash of the values at each path, such as `$.items[*].name`. The order of a list does not matter."""
+    text_paths: frozenset[str] = frozenset()
+    number_paths: frozenset[str] = frozenset()
+    zero_paths: frozenset[str] = frozenset()
+    header_names: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, body: str) -> Content:
+    def of(cls, body: str, header_names: Iterable[str] = ()) -> Content:
         """Return the content of a body. One that is not JSON is a single value."""
         try:
             document = json.loads(body)
         except (ValueError, RecursionError):
             document = body
-        values_by_path: defaultdict[str, list[str]] = defaultdict(list)
+        values_by_path: defaultdict[str, list[object]] = defaultdict(list)
         pending: list[tuple[str, object]] = [(WHOLE_BODY, document)]
         while pending:
             path, value = pending.pop()
@@ -40,8 +46,15 @@ class Content:
             elif isinstance(value, list):
                 pending += [(f"{path}[*]", item) for item in value]
             elif value not in (None, ""):
-                values_by_path[path].append(repr(value))
-        return cls({path: hash(tuple(sorted(values))) for path, values in values_by_path.items()})
+                values_by_path[path].append(value)
+        number_paths = frozenset(path for path, values in values_by_path.items() if type(values[0]) in (int, float))
+        return cls(
+            {path: hash(tuple(sorted(map(repr, values)))) for path, values in values_by_path.items()},
+            text_paths=frozenset(path for path, values in values_by_path.items() if isinstance(values[0], str)),
+            number_paths=number_paths,
+            zero_paths=frozenset(path for path in number_paths if not any(values_by_path[path])),
+            header_names=frozenset(name.lower() for name in header_names) - FRAMING_HEADERS,
+        )
 
 
 @dataclass(frozen=True)
@@ -54,15 +67,19 @@ class StableContent:
     """The paths that had some value in all of them."""
     known_paths: frozenset[str] = frozenset()
     """The paths that had some value in any of them."""
+    header_names: frozenset[str] = frozenset()
+    """The headers that any of them had."""
 
     @classmethod
     def of(cls, contents: Iterable[Content]) -> StableContent:
         """Return what these responses have in common. Without any response, nothing is stable."""
+        contents = list(contents)
+        header_names = frozenset(name for content in contents for name in content.header_names)
         samples = [content.hashes for content in contents]
         known_paths = frozenset(path for sample in samples for path in sample)
         filled_paths = known_paths.intersection(*samples)
         stable_paths = (path for path in filled_paths if len({sample[path] for sample in samples}) == 1)
-        return cls({path: samples[0][path] for path in stable_paths}, filled_paths, known_paths)
+        return cls({path: samples[0][path] for path in stable_paths}, filled_paths, known_paths, header_names)
 
     def changed_in(self, content: Content) -> tuple[str, ...]:
         """Return the paths at which a stable value has been replaced by another."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from raftchaos.model.calls import Call
 from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.aftermath import IdleAftermath, RepeatedFailures
+from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.planning.trials import Trial
 
@@ -35,6 +37,8 @@ class Recovery:
     """Whether the damage was noticed only after the service had seemed to recover."""
     damaged_request: str = ""
     """The request that was found broken later. It need not be that of the trial."""
+    content: Content = field(default_factory=Content, compare=False)
+    """The content of the last response."""
 
     @property
     def is_complete(self) -> bool:
@@ -66,6 +70,10 @@ class History:
     """Whether a repetition ran at the same time, and was also still waiting at the end."""
     has_all_calls: bool = True
     """Whether the proxies could record every call."""
+    concurrent_sends: int = 1
+    """The number of sends that were in progress at once, if the trial saturates the service."""
+    idle_aftermath: IdleAftermath | None = None
+    repeated_failures: RepeatedFailures | None = None
 
     @property
     def gap(self) -> Gap | None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, field
 
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.irregular_calls import with_fallback_calls
-from raftchaos.scan.planning.learning import SETUP_KINDS, Background, RequestProfile
+from raftchaos.scan.planning.learning import SETUP_KINDS, Background, CallKey, RequestProfile
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.settings import ScanSettings
 
@@ -36,6 +38,8 @@ class Knowledge:
     """The client library of each dependency, as far as its handshake has revealed it."""
     past: dict[bytes, PastTrial] = field(default_factory=dict)
     """The trials that have taken effect, by their keys."""
+    background_calls: dict[CallKey, BackgroundCall] = field(default_factory=dict)
+    """The subscriptions and the periodic calls of the idle service."""
 
     @property
     def working_profiles(self) -> list[RequestProfile]:
@@ -57,6 +61,11 @@ class Knowledge:
             history.has_pending_call,
             reached,
         )
+
+    def background_work(self, dependency: str) -> list[BackgroundCall]:
+        """Return the background calls to a dependency that a trial can wait for."""
+        calls = self.background_calls.values()
+        return [call for call in calls if call.example.proxy == dependency and call.period_seconds != math.inf]
 
     def past_trials(self, request: str, dependency: str) -> list[PastTrial]:
         """Return the trials of a request in which only this dependency had a fault."""

@@ -39,6 +39,10 @@ class Procedure(Enum):
     """Send the request again and again, until it succeeds or the time for recovery has passed."""
     SATURATE = auto()
     """Send the request many times at once, and then send the trial's bystanders."""
+    FAIL_REPEATEDLY = auto()
+    """Send the request until its call has failed more often than a large pool has slots."""
+    IDLE = auto()
+    """Send no request during the faults, which are meant for the background work. The site names no request."""
 
 
 class Preparation(Enum):
@@ -70,17 +74,20 @@ class Trial:
     preparation: Preparation = Preparation.NONE
     context: tuple[TrialFault, ...] = ()
     """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
+    only_for: str = ""
+    """The only check that judges the trial, because others would misread it. An exit or late damage still counts."""
 
     @cached_property
     def site(self) -> Site:
         """The place of the faults."""
-        return Site(self.request, self.dependency, self.call)
+        return Site("" if self.procedure is Procedure.IDLE else self.request, self.dependency, self.call)
 
     @property
     def name(self) -> str:
         """The procedure, the request and the faults, such as "hold GET /cart: blackhole at redis (name=GET)"."""
         faults = " + ".join(map(_fault_name, (*self.context, *self.faults)))
-        return f"{self.procedure.name.lower()} {self.request}: {faults}"
+        action = f"{self.procedure.name.lower()} {self.site.request}".rstrip()
+        return f"{action}: {faults}"
 
     @cached_property
     def key(self) -> bytes:

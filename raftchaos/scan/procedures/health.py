@@ -9,6 +9,7 @@ from typing import Final
 
 from raftchaos.model.calls import CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped
+from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import Recovery
 from raftchaos.scan.planning.knowledge import Knowledge
@@ -30,7 +31,7 @@ _MAX_PAUSE_SECONDS: Final = 0.25
 _GOOD_RESPONSES_AFTER_FAILURE: Final = 3
 """One good response proves little if the service has several workers, of which only some have recovered."""
 _GOOD_RESPONSES_AFTER_FAULT: Final = 2
-_CIRCUIT_BREAKER_FACTOR: Final = 6.5
+CIRCUIT_BREAKER_FACTOR: Final = 6.5
 """How much longer recovery may take after many failures, which can open a circuit breaker for as long as 60 s."""
 _KNOWN_DAMAGE_FACTOR: Final = 0.1
 """The share of the usual time that is spent on a dependency from whose faults the service is known not to recover."""
@@ -61,6 +62,7 @@ class Health:
         self._may_have_opened_breaker = False
         self._is_broken = False
         self._restarts = 0
+        self.has_restarted = False
         self._runs_tests = not any(request.is_concurrent for request in requests.values())
         self._last_recovery = Recovery()
         self.was_ever_down = False
@@ -120,6 +122,7 @@ class Health:
         self._is_broken = False
         self._may_have_opened_breaker = False
         self._bypassed.clear()
+        self.has_restarted = True
         self._disturbances = {profile.name: set() for profile in self._knowledge.working_profiles}
 
     async def wait_for_start(self, names: Iterable[str]) -> None:
@@ -147,7 +150,7 @@ class Health:
         if self._service is not None and expects_damage:
             return _KNOWN_DAMAGE_FACTOR * seconds
         has_breaker = self._may_have_opened_breaker and self._knowledge.profiles[name].is_concurrent
-        return _CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
+        return CIRCUIT_BREAKER_FACTOR * seconds if has_breaker else seconds
 
     async def _probe(self, name: str, limit: float, good_responses: int) -> Recovery:
         """Send a request until it succeeds several times in a row, and calls the disturbed dependencies again."""
@@ -159,8 +162,10 @@ class Health:
         failures = 0
         last_failure: Outcome | None = None
         streak = 0
+        content = Content()
         while (exit_code := self.exit_code()) is None:
             outcome = await self._send(profile, max(started_at + limit - now(), profile.patience_seconds))
+            content = outcome.content
             if outcome.is_good:
                 streak += 1
                 unused = await self._still_unused(profile, unused, started_at)
@@ -181,7 +186,9 @@ class Health:
                 await asyncio.sleep(pauses.next())
 
         is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at)
-        recovery = Recovery(now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code)
+        recovery = Recovery(
+            now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code, content=content
+        )
         self._last_recovery = recovery
         self.was_ever_down |= not self._runs_tests and (not recovery.succeeds or exit_code is not None)
         self._bypassed.update((name, dependency) for dependency in unused)

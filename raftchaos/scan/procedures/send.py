@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from raftchaos.model.calls import CallOutcome
@@ -17,9 +18,12 @@ from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
+from raftchaos.scan.procedures.idle import IdleService
 from raftchaos.scan.procedures.in_flight import Send, Sends
 from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.repeated_failures import fail_repeatedly
 from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
+from raftchaos.scan.procedures.saturation import Saturation
 from raftchaos.scan.tracer import Tracer, now
 
 _LATE_CALL_SECONDS: Final = 0.1
@@ -47,6 +51,8 @@ class TrialRunner:
         self._health = health
         self._knowledge = knowledge
         self._warm_up = warm_up
+        self._saturation = Saturation(tracer)
+        self.idle_service = IdleService(requests, tracer, health, knowledge)
         self._filled_pools: set[str] = set()
         """The dependencies that have had an outage while their connection pools were full."""
 
@@ -54,6 +60,8 @@ class TrialRunner:
         """Run a trial alone, and leave the service alone for `grace_seconds` between its faults and its recovery."""
         if trial.procedure is Procedure.HOLD and trial.faults:
             return (await self.run_overlapping([trial], grace_seconds)).histories[trial.key]
+        if trial.procedure is Procedure.IDLE:
+            return await self.idle_service.run(trial)
         # A grace period means that the trial reproduces later failures, which have used up the pool's connections.
         breaks_pool = trial.stage is Stage.OUTAGE or trial.preparation is Preparation.RECONNECT
         is_first_outage = trial.stage is Stage.OUTAGE and trial.dependency not in self._filled_pools
@@ -63,6 +71,8 @@ class TrialRunner:
         if trial.procedure is Procedure.SATURATE:
             history = await self._saturate(trial)
             await self._tracer.watch(grace_seconds)
+        elif trial.procedure is Procedure.FAIL_REPEATEDLY:
+            history = await fail_repeatedly(trial, self._requests[trial.request], self._tracer, self._knowledge)
         elif trial.procedure is Procedure.KEEP_SENDING:
             history = await self._keep_sending(trial)
             await self._tracer.watch(grace_seconds)
@@ -223,6 +233,8 @@ class TrialRunner:
         await self._tracer.revert_all()
         calls = profile.own_calls(self._tracer.calls_since(started_at), self._knowledge.background)
         took_effect = self._took_effect(trial, faults, started_at)
+        if any(fault.spares_new_connections for fault in faults):  # Avoiding the fault is the correct reaction.
+            took_effect = any(call.proxy == trial.dependency for call in calls)
         return History(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
 
     async def _saturate(self, trial: Trial) -> History:
@@ -230,11 +242,13 @@ class TrialRunner:
         timeout = 2 * self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
         faults = await self._tracer.inject(trial.faults)
         async with Sends(self._tracer) as sends:
-            waiting = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            start_send = partial(sends.start, self._requests[trial.request], timeout)
+            waiting = [start_send() for _ in range(self._saturation.initial_load(trial))]
             await self._tracer.watch(_QUEUEING_SECONDS + 2 * profile.seconds)
             took_effect = await self._tracer.wait_until(
                 lambda: all(map(self._tracer.has_affected_traffic, faults)), profile.patience_seconds
             )
+            await self._saturation.grow(trial, profile, waiting, start_send)
             bystanders = [
                 sends.start(self._requests[name], _bystander_timeout(self._knowledge.profiles[name], self._knowledge))
                 for name in trial.bystanders
@@ -244,7 +258,9 @@ class TrialRunner:
             await sends.wait(waiting, timeout)
             response = waiting[0].response()
         responses = tuple(send.response() for send in bystanders)
-        return History(trial, response.outcome, response.seconds, took_effect, bystanders=responses)
+        return History(
+            trial, response.outcome, response.seconds, took_effect, bystanders=responses, concurrent_sends=len(waiting)
+        )
 
 
 def _bystander_timeout(profile: RequestProfile, knowledge: Knowledge) -> float:

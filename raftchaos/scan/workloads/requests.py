@@ -41,6 +41,9 @@ _LATE_EXIT_SECONDS: Final = 1.5
 """How long an exit is awaited after the service has seemed to recover."""
 _COLD_TRIALS_SECONDS: Final = 15.0
 """The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
+_REPEATED_FAILURES_SECONDS: Final = 3.0
+"""The time for each dependency after which no further call is made to fail many times."""
+_BACKGROUND_CALL: Final = NotApplicable("background_call", "the check tests the calls of requests")
 _MAX_LISTED_CALLS: Final = 50
 _UNREACHABLE_CALLS: Final = {Occurrence.SOMETIMES: Gap.COLD_CALL, Occurrence.UNCERTAIN: Gap.UNATTRIBUTED_CALL}
 _MAKES_NO_CALL: Final = NotApplicable("makes_no_call", "the request made no call, even right after a start")
@@ -96,6 +99,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._gaps = {Site(skipped.request): skipped.reason for skipped in service.skipped_requests}
         """The sites whose calls are not known."""
         self._cold_trial_seconds: defaultdict[str, float] = defaultdict(float)
+        self._repeated_failure_seconds: defaultdict[str, float] = defaultdict(float)
         self._last_history: History | None = None
         self._revisions: list[History] = []
 
@@ -104,6 +108,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def learn(self) -> None:
         knowledge = self._knowledge
         await learn(self._service.requests, self.tracer, knowledge, self._on_event, self._service.warm_up)
+        await self._runner.idle_service.learn(self._service.warm_up)
         await learn_cold_start(self._requests, self.tracer, knowledge, self._health, self._service.warm_up)
         if self.tracer.dropped_calls:
             self._gaps[Site()] = Gap.TOO_MANY_CALLS
@@ -112,6 +117,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def sites(self) -> Iterable[Site]:
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
         calls = [Site(name, *key) for name, profile in working.items() for key in profile.all_calls]
+        calls += [Site("", *key) for key in self._knowledge.background_calls]
         without_calls = [Site(name) for name in self._requests if name not in working or not working[name].all_calls]
         unused = sorted(self.tracer.clients.keys() - {site.dependency for site in calls}) if working else []
         return [*calls, *without_calls, *(Site(dependency=name) for name in unused), *self._gaps]
@@ -119,6 +125,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def plan(self, check: Check, site: Site) -> Plan:
         if not site.call:
             return [self._why_without_calls(site)]
+        if not site.request:
+            if check.plan_background is None:
+                return [_BACKGROUND_CALL]
+            return check.plan_background(self._knowledge.background_calls[site.dependency, site.call], self._knowledge)
         profile = self._knowledge.profiles[site.request]
         call = profile.all_calls[site.dependency, site.call]
         gap = _UNREACHABLE_CALLS.get(call.occurrence)
@@ -150,6 +160,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         ]
 
     def conditional_trials(self, site: Site) -> Iterable[Trial]:
+        if not site.request:
+            return []
         profile = self._knowledge.profiles[site.request]
         return [faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
@@ -157,8 +169,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return self._schedule.next_batch(pending)
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
-        if has_similar_finding and trial.has_fault("blackhole"):
+        if has_similar_finding and (trial.has_fault("blackhole") or (trial.only_for and trial.stage is Stage.SLOW)):
             return Gap.SIMILAR_FINDING
+        has_had_load = self._repeated_failure_seconds[trial.dependency] > _REPEATED_FAILURES_SECONDS
+        if trial.procedure is Procedure.FAIL_REPEATEDLY and has_had_load:
+            return Gap.ENOUGH_LOAD
         if is_represented(trial, self._knowledge):
             return Gap.SHARED_CALL
         is_time_up = self._cold_trial_seconds[trial.dependency] > _COLD_TRIALS_SECONDS
@@ -176,6 +191,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         histories = [
             replace(history, has_all_calls=self.tracer.dropped_calls == dropped_calls) for history in histories
         ]
+        self._runner.idle_service.notice_slow_pollers(self.tracer.calls_since(0.0))
         for history in histories:
             if history.took_effect:
                 self._knowledge.remember(history)
@@ -203,6 +219,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         history = await self._runner.run(trial)
         if trial.preparation is Preparation.RESTART:
             self._cold_trial_seconds[trial.dependency] += now() - started_at
+        if trial.procedure is Procedure.FAIL_REPEATEDLY:
+            self._repeated_failure_seconds[trial.dependency] += history.seconds + history.recovery.seconds
         return history
 
     def _has_hung_in_outage(self, dependency: str) -> bool:
@@ -212,7 +230,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
 
     def attempts_allowed(self, trial: Trial) -> int:
-        return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE else 1
+        return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and trial.procedure is not Procedure.IDLE else 1
 
     async def look_for_late_damage(self, upcoming: Sequence[Trial]) -> None:
         """Send the requests of the next trials, and blame any damage on the last trial, which had seemed harmless."""
@@ -260,6 +278,9 @@ class RequestWorkload(Workload[Check, Trial, History]):
     # ---- Judging
 
     def judge(self, check: Check, history: History) -> Judgment:
+        has_other_damage = history.recovery.exit_code is not None or bool(history.recovery.damaged_request)
+        if history.trial.only_for not in ("", check.name) and not (check.judges_aftermath and has_other_damage):
+            return None
         return check.judge(history, self._knowledge.profiles[history.trial.request], self._knowledge)
 
     async def passes_control(self, history: History) -> bool:
@@ -296,7 +317,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     # ---- The result
 
     def dependencies(self) -> tuple[Dependency, ...]:
-        background_keys = sorted(self._knowledge.background.keys)
+        background_keys = sorted(self._knowledge.background.keys | self._knowledge.background_calls.keys())
         dependencies = []
         for dependency in super().dependencies():
             names = tuple(name for proxy, name in background_keys if proxy == dependency.name)

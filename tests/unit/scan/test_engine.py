@@ -37,7 +37,7 @@ from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.faults import hang
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.procedures import health, in_flight, learn, send
+from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, send
 from raftchaos.scan.procedures.learn import Period, WarmUp
 from raftchaos.scan.progress import TrialStarted
 from raftchaos.scan.registry import load_check_file, select_checks
@@ -137,7 +137,7 @@ class FragileService:
 
 @pytest.fixture
 async def dependencies(virtual_clock: VirtualClock, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Dependencies]:
-    for module in (engine, health, in_flight, learn, requests, send, tracer):
+    for module in (engine, health, idle, in_flight, learn, repeated_failures, requests, send, tracer):
         monkeypatch.setattr(module, "now", virtual_clock.boot)
     monkeypatch.setattr(data_plane, "create_timer_heap", timers._EventLoopTimerHeap)  # A timerfd runs in real time.
     plane = DataPlane(virtual_clock)
@@ -704,7 +704,62 @@ async def test_a_slow_poller_that_coincides_with_a_send_does_not_prevent_a_pass(
         poller.cancel()
 
     assert build_scan_report(result).verdict is Verdict.PASSED
-    assert {case.reason for case in result.cases if case.site.dependency == "b"} == {Gap.NO_CALLS}
+    assert {case.site.request for case in result.cases if case.site.dependency == "b"} == {""}
+    assert ("background", "", "b") in passed(result)
+
+
+@pytest.mark.parametrize(
+    ("period", "pause_after_error", "verdict"),
+    [(1, 0, Verdict.PASSED), (1, 8, Verdict.PASSED), (1, 1000, Verdict.FAILED), (8, 0, Verdict.INCONCLUSIVE)],
+    ids=["goes on", "backs off", "stops", "is too rare for a fault"],
+)
+async def test_a_poller_must_survive_a_fault(
+    dependencies: Dependencies, period: float, pause_after_error: float, verdict: Verdict
+) -> None:
+    async def poll() -> None:
+        while True:
+            await asyncio.sleep(period if await dependencies.call("b") else period + pause_after_error)
+
+    async def cart() -> int:
+        await asyncio.sleep(0.1)
+        return 200 if await dependencies.call("a") else 503
+
+    async with asyncio.TaskGroup() as tasks:
+
+        class PollingService(FragileService):
+            poller = tasks.create_task(poll())
+
+            async def restart(self) -> None:
+                self.poller.cancel()
+                self.poller = tasks.create_task(poll())
+
+        service = PollingService(dependencies)
+        await asyncio.sleep(0.1)
+        checks = select_checks(Check, only=["background", "leak"]).checks
+        result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], service, checks=checks).run()
+        service.poller.cancel()
+
+    assert build_scan_report(result).verdict is verdict
+    assert fingerprints(result) <= {"background:b:poller"}
+
+
+async def test_a_circuit_breaker_is_no_leak(dependencies: Dependencies, virtual_clock: VirtualClock) -> None:
+    failures = 0
+    open_until = 0.0
+
+    async def guarded() -> int:
+        nonlocal failures, open_until
+        if virtual_clock.boot() < open_until:
+            return 503
+        failures = 0 if await dependencies.call("a") else failures + 1
+        if failures >= 20:
+            open_until = virtual_clock.boot() + 6 * SETTINGS.recovery_seconds
+        return 503 if failures else 200
+
+    result = await engine_for(dependencies, [Endpoint("GET /cart", guarded)]).run()
+
+    assert open_until
+    assert not result.findings
 
 
 async def test_a_request_that_retries_only_timeouts_but_without_limit_is_found(dependencies: Dependencies) -> None:

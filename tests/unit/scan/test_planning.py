@@ -6,6 +6,7 @@ import pytest
 
 from raftchaos.model.api.scan_report import Need
 from raftchaos.scan.check import Check
+from raftchaos.scan.history.content import Content
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import matrix
@@ -132,5 +133,5 @@ def test_a_cell_claims_only_what_the_outage_has_shown(outcome, seconds, need):
 )
 def test_a_response_that_loses_content_is_recognized(usual, body, is_missing):
     content = UsualContent()
-    content.add(usual)
-    assert content.is_missing_from(body) is is_missing
+    content.add(Content.of(usual), len(usual))
+    assert content.is_missing_from(Content.of(body), len(body)) is is_missing

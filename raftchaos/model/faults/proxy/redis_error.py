@@ -9,7 +9,7 @@ from raftchaos.model.schema.base import Shorthand
 from raftchaos.model.schema.values import Globs, Probability
 
 RedisErrorName = Annotated[
-    Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain"],
+    Literal["readonly", "loading", "oom", "clusterdown", "masterdown", "noreplicas", "busy", "tryagain", "miss"],
     Shorthand(lambda name: name.lower() if isinstance(name, str) else name),
 ]
 """The first word of a Redis error reply, such as READONLY. Users can write it in uppercase or lowercase."""
@@ -39,7 +39,8 @@ class RedisErrorParameters(ConnectionFaultParameters):
         "The server state to imitate. readonly (the default): a replica refuses to write, as after a failover; "
         "loading: the server has just started; oom: the server is out of memory; clusterdown, tryagain: errors of a "
         "Redis Cluster node; masterdown, noreplicas: the server has lost its master or its replicas; busy: a script "
-        "is running. Unless `match` names commands, a command fails only if a real server would reject it.",
+        "is running; miss: no error, but lookups such as GET do not find their first key, as after an eviction. "
+        "Unless `match` names commands, a command fails only if a real server would reject it.",
     ] = "readonly"
     probability: Annotated[
         Probability, "Share of the matching commands that are rejected, 0 to 1; default 1; 0 rejects none."

@@ -32,7 +32,7 @@ from raftchaos.proxy.engine.commands import DOWNSTREAM, UPSTREAM, Command
 from raftchaos.proxy.engine.delay_queue import NEVER
 from raftchaos.proxy.engine.pipeline import Pipeline
 from raftchaos.proxy.engine.toxic import Toxic
-from raftchaos.proxy.protocols.redis import scripts, unblocking
+from raftchaos.proxy.protocols.redis import misses, scripts, unblocking
 from raftchaos.proxy.protocols.redis.calls import describe_command
 from raftchaos.proxy.protocols.redis.codec import CommandReader, RedisCommand, ReplyReader
 from raftchaos.proxy.protocols.redis.subscriptions import (
@@ -210,6 +210,9 @@ class RedisFilter(RequestResponseFilter):
             return self._intercept_exec(request) if name == "exec" else None
         if (error := self.injected_error(request)) is not None:
             return self._reject(request, error)
+        if name in misses.LOOKUP_COMMANDS and any(toxic.hides_key(request) for toxic in self._redis_toxics):
+            self.on_request_forwarded(request)
+            return misses.with_absent_key
         return self._intercept_script(request) if name in scripts.WRITABLE_SCRIPT_COMMANDS else None
 
     def _reject(self, request: RedisCommand, error: bytes) -> bytes:

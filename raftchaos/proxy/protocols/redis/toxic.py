@@ -47,6 +47,10 @@ class RedisToxic(Toxic):
         """
         return None
 
+    def hides_key(self, request: RedisCommand) -> bool:
+        """Return whether a command must not find its key."""
+        return False
+
     def unblock(self, name: str) -> bytes | None:
         """Return the error that ends a blocked command with this lowercase name, or None to let it wait."""
         return None

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import math
 from typing import Final
+
+from raftchaos.scan.history.content import WHOLE_BODY, Content
 
 _MIN_LENGTH_SHARE: Final = 0.8
 """The share of its usual length that a body other than JSON must have. Tokens and times vary by less."""
@@ -15,35 +16,17 @@ class UsualContent:
 
     def __init__(self) -> None:
         self.sample_count = 0
-        self._fields: set[tuple[str, ...]] = set()
+        self._fields: set[str] = set()
         self._length = math.inf
 
-    def add(self, body: str) -> None:
+    def add(self, content: Content, length: int) -> None:
         """Take a response without faults into account."""
-        self._fields = self._fields & _filled_fields(body) if self.sample_count else _filled_fields(body)
-        self._length = min(self._length, len(body))
+        self._fields = self._fields & set(content.hashes) if self.sample_count else set(content.hashes)
+        self._length = min(self._length, length)
         self.sample_count += 1
 
-    def is_missing_from(self, body: str) -> bool:
+    def is_missing_from(self, content: Content, length: int) -> bool:
         """Return whether a usual JSON field is absent or empty or, without such fields, the body is much shorter."""
-        if self._fields:
-            return not self._fields <= _filled_fields(body)
-        return len(body) < _MIN_LENGTH_SHARE * self._length
-
-
-def _filled_fields(body: str) -> set[tuple[str, ...]]:
-    """Return the paths of the JSON values that are neither null nor empty. All items of a list share a path."""
-    try:
-        pending: list[tuple[tuple[str, ...], object]] = [((), json.loads(body))]
-    except (ValueError, RecursionError):
-        return set()
-    fields = set()
-    while pending:
-        path, value = pending.pop()
-        if isinstance(value, dict):
-            pending += [((*path, key), member) for key, member in value.items()]
-        elif isinstance(value, list):
-            pending += [(path, item) for item in value]
-        elif value not in (None, ""):
-            fields.add(path)
-    return fields
+        if self._fields - {WHOLE_BODY} or WHOLE_BODY in content.number_paths:
+            return not self._fields <= set(content.hashes)
+        return length < _MIN_LENGTH_SHARE * self._length

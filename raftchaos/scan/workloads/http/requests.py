@@ -125,11 +125,13 @@ class HttpScanRequest:
         iteration = self.session.http.begin(self.declared.steps)
         check = ExpectationCheck(self._checker, len(self.declared.steps), self.declared.expect)
         bodies: list[str] = []
+        header_names: set[str] = set()
 
         async def send_step(request: HttpRequest, _declaration: SequenceRequest) -> HttpResponse:
             # A client performs only one DNS lookup at a time, so concurrent requests cannot share one.
             response = await ServiceClient(_ACCESS).send(self.session.http.plan, request)
             bodies.append(response.text)
+            header_names.update(response.headers)
             return response
 
         sent_at = now()
@@ -149,10 +151,10 @@ class HttpScanRequest:
             self.first_send = Period(sent_at, now())
             path = self.declared.path_template or self.declared.steps[-1].path.partition("?")[0]
             self.first_response = EarlierResponse(path, bodies[-1], iteration.status == HTTPStatus.CREATED)
+        content = Content.of(bodies[-1], header_names)
         if self._usual_content.sample_count <= WARM_SENDS:  # No fault is injected before this many sends.
-            self._usual_content.add(bodies[-1])
-        content = Content.of(bodies[-1])
-        lacks_content = self._usual_content.is_missing_from(bodies[-1])
+            self._usual_content.add(content, len(bodies[-1]))
+        lacks_content = self._usual_content.is_missing_from(content, len(bodies[-1]))
         return Outcome(OutcomeKind.GOOD, iteration.status, lacks_content=lacks_content).with_content(content)
 
 

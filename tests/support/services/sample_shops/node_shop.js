@@ -29,6 +29,7 @@ const redis = new Redis(Number(process.env.REDIS_PORT), "127.0.0.1", {
   commandTimeout: TIMEOUT_MS,
   socketTimeout: TIMEOUT_MS,
   maxRetriesPerRequest: 0,
+  reconnectOnError: (error) => error.message.startsWith("READONLY"),
   retryStrategy: () => BACKOFF_MS[0],
 });
 redis.on("error", (error) => console.error(`The Redis connection failed: ${error.message}`));

@@ -1,0 +1,121 @@
+"""The background check: after a fault between requests, subscriptions, pollers and responses are as they were."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.records.record import Count, Finite, Text, Texts
+from raftchaos.report.text import count_of, format_duration, format_names
+from raftchaos.scan.cases import NotApplicable, NotTested
+from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.background import BackgroundCall
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure, Stage
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_NAME: Final = "background"
+_CALL_OF_REQUEST: Final = NotApplicable("call_of_request", "the check tests the calls between requests")
+TOO_RARE: Final = NotTested(
+    "too_rare", "the service repeats the call too rarely. Shorten its interval, or raise `--timeout` above it"
+)
+
+
+class LastingChange(Evidence, frozen=True, tag="lasting_change"):
+    """The differences that remained after a fault of the idle service."""
+
+    waited_seconds: Finite
+    was_outage: bool
+    """Whether the connections were reset. Otherwise the calls got an error reply."""
+    lost_subscriptions: Texts
+    stopped_calls: Texts
+    changed_request: Text = ""
+    outcome: Outcome | None = None
+    changed_values: Count = 0
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    yield _CALL_OF_REQUEST
+
+
+def plan_background(call: BackgroundCall, knowledge: Knowledge) -> Plan:
+    if call.period_seconds == math.inf:
+        yield TOO_RARE
+        return
+    dependency = call.example.proxy
+    outage = faults.outage(knowledge.working_profiles[0], [dependency])
+    trial = replace(outage, stage=Stage.SLOW, procedure=Procedure.IDLE, only_for=_NAME)
+    yield trial
+    error = traits_of(call.example.protocol).error_reply
+    if error is not None and call.period_seconds is not None:
+        fault = TrialFault(error.type, dependency, error.type, {**error.parameters, "call": {"number": 1}})
+        yield replace(trial, faults=(fault,))
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    aftermath = history.idle_aftermath
+    if history.recovery.exit_code is not None:
+        return SERVICE_EXITED
+    if aftermath is None or aftermath.is_as_before:
+        return None
+    change = next(iter(aftermath.changed_responses), None)
+    evidence = LastingChange(
+        history.seconds,
+        history.trial.has_fault("reset_peer"),
+        aftermath.lost_subscriptions,
+        aftermath.stopped_calls,
+        change.request if change else "",
+        change.outcome if change else None,
+        change.changed_values if change else 0,
+    )
+    return Weakness(Severity.HIGH, evidence, "subscription" if aftermath.lost_subscriptions else "poller")
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    name = without_backticks(dependency.name)
+    evidence: LastingChange = finding.evidence
+    symptoms = []
+    if absent_calls := (*evidence.lost_subscriptions, *evidence.stopped_calls):
+        symptoms.append(f"it had not sent {format_names(absent_calls)} again")
+    if evidence.outcome is not None:
+        request = request_label(evidence.changed_request)
+        if evidence.outcome.is_good:
+            symptoms.append(f"{request} still had {count_of(evidence.changed_values, 'missing or different value')}")
+        else:
+            symptoms.append(f"{request} still {describe_outcome(evidence.outcome)}")
+    fault = "was briefly down" if evidence.was_outage else "briefly answered with errors"
+    text = (
+        f"While the service was idle, {name} {fault}. "
+        f"After {format_duration(evidence.waited_seconds)}, {', and '.join(symptoms)}."
+    )
+    if evidence.lost_subscriptions:
+        return Description(
+            title=f"A subscription at {name} is not renewed",
+            text=text,
+            fix="When the subscriber's connection ends, connect and subscribe again, with a pause, until it works.",
+        )
+    return Description(
+        title=f"A failed background call to {name} does lasting damage",
+        text=text,
+        fix="Catch errors inside the background loop, keep the last good result, and try again in the next round.",
+    )
+
+
+CHECK = Check(
+    name=_NAME,
+    summary="After a fault between requests, subscriptions, background calls and responses are as before.",
+    plan=plan,
+    plan_background=plan_background,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+)

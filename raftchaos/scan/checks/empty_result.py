@@ -1,0 +1,144 @@
+"""The empty result check: a failure must not be presented as a valid result without data.
+
+Leaving out a part of a response is graceful degradation, and so is any response that says that it is incomplete. Two
+things are not: a response that has nothing left, and one that accepts a broken reply to a call that it needs.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.records.record import Count, Integer
+from raftchaos.report.text import count_of
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.content import Content, StableContent
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.writes import surely_writes
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure, Stage, Trial
+from raftchaos.scan.report.wording import request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_NAME: Final = "empty_result"
+_TRUNCATED_BYTES: Final = 1
+"""No JSON object, list or string is valid at this length."""
+_RETURNS_NO_DATA: Final = NotApplicable("returns_no_data", "the call or the request returns no data")
+MAY_BE_DEGRADED: Final = NotTested("may_be_degraded", "the response lost a part of its content, which may be intended")
+MAY_BE_VALID: Final = NotTested("may_be_valid", "the service does not parse the reply, so an empty one may be valid")
+
+
+class EmptySuccess(Evidence, frozen=True, tag="empty_success"):
+    """The response had its usual status, but lacked values that it had before and after the fault."""
+
+    status: Integer | None
+    missing_values: Count
+    kept_bytes: Count | None = None
+    """The length to which the dependency's reply was cut, or None if the call failed."""
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    has_body = call.protocol is CallProtocol.HTTP and call.example.status != HTTPStatus.NO_CONTENT
+    if not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN):
+        yield _RETURNS_NO_DATA
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif not profile.content.filled_paths:
+        yield _RETURNS_NO_DATA
+    else:
+        yield from faults.lasting_failures(profile, call)
+        if has_body and call.is_regular:
+            yield _cut_reply(profile, call, _TRUNCATED_BYTES)
+            yield _cut_reply(profile, call, 0)
+
+
+def _cut_reply(profile: RequestProfile, call: DistinctCall, kept_bytes: int) -> Trial:
+    fault = faults.fault_at(call, "http_modify", {"keepBytes": kept_bytes})
+    return replace(faults.trial_at(profile, call, fault, Stage.LASTING_FAILURE), only_for=_NAME)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    trial = history.trial
+    call = profile.all_calls.get((trial.dependency, trial.call))
+    if history.outcome.kind is OutcomeKind.NO_RESPONSE:
+        return Gap.NO_OUTCOME
+    if call is None or trial.stage is not Stage.LASTING_FAILURE or trial.procedure is not Procedure.SEND:
+        return None
+    if not history.outcome.is_good or history.outcome.status != profile.outcome.status:
+        return None
+    content = history.outcome.content
+    missing = set(profile.content.missing_from(content))
+    if not missing or _announces_failure(content, profile.content):
+        return None
+    # Values that stay away after the fault may have been deleted by another request.
+    missing.intersection_update(history.recovery.content.hashes)
+    if not missing:
+        return Gap.NOT_REPRODUCED
+    if trial.only_for == _NAME:
+        return _judge_cut_reply(history, profile, call, len(missing), knowledge)
+    if not _is_empty(content, history.recovery.content) or surely_writes(call.example, profile):
+        return MAY_BE_DEGRADED
+    return Weakness(Severity.MEDIUM, EmptySuccess(history.outcome.status, len(missing)), "failure")
+
+
+def _announces_failure(content: Content, usual: StableContent) -> bool:
+    """Return whether a response has a new field or header, or a flag or text that differs from the usual one."""
+    changed = set(usual.changed_in(content)) - content.number_paths
+    return bool(changed or usual.added_in(content) or content.header_names - usual.header_names)
+
+
+def _is_empty(content: Content, normal: Content) -> bool:
+    """Return whether only flags and zeros are left, or the numbers of a page whose total has become zero."""
+    has_zero_total = bool(content.zero_paths - normal.zero_paths)
+    return not content.text_paths and (content.number_paths == content.zero_paths or has_zero_total)
+
+
+def _judge_cut_reply(
+    history: History, profile: RequestProfile, call: DistinctCall, missing_values: int, knowledge: Knowledge
+) -> Judgment:
+    failure = knowledge.past.get(faults.lasting_failures(profile, call)[0].key)
+    if failure is None or failure.outcome.is_good:
+        return MAY_BE_DEGRADED
+    truncation = knowledge.past.get(_cut_reply(profile, call, _TRUNCATED_BYTES).key)
+    if truncation is None or (
+        truncation.outcome.is_good and not profile.content.missing_from(truncation.outcome.content)
+    ):
+        return MAY_BE_VALID
+    kept_bytes = history.trial.faults[0].parameters["keepBytes"]
+    return Weakness(Severity.MEDIUM, EmptySuccess(history.outcome.status, missing_values, kept_bytes), "broken_reply")
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    name = without_backticks(dependency.name)
+    evidence: EmptySuccess = finding.evidence
+    response = f"{request_label(finding.site.request)} got {evidence.status}"
+    if evidence.kept_bytes is None:
+        return Description(
+            title=f"A failure of {name} looks like an empty result",
+            text=f"When {finding.site.call} failed at {name}, {response} with no data and no sign of an error.",
+            fix="Answer with 503, or mark the response as incomplete, so that clients can tell a failure from no data.",
+        )
+    body = "a truncated" if evidence.kept_bytes else "an empty"
+    return Description(
+        title=f"A broken reply from {name} is passed on as a success",
+        text=f"When {name} answered {finding.site.call} with {body} body, {response} without "
+        f"{count_of(evidence.missing_values, 'value')} that it normally has.",
+        fix=f"Treat a reply from {name} that is empty or cannot be parsed like a failed call.",
+    )
+
+
+CHECK = Check(
+    name=_NAME,
+    summary="A failed call or a broken reply is not presented as a valid empty result.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_trials=True,
+)

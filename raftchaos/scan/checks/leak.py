@@ -1,0 +1,107 @@
+"""The leak check: a failed call must give back its connection, and its slot in any pool or semaphore.
+
+A leak from a bounded pool shows as a service that stays down. Without a bound, the open connections grow instead.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind
+from raftchaos.records.record import Count, Finite
+from raftchaos.report.text import count_of, format_duration
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure, Stage
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_NAME: Final = "leak"
+_MIN_LEAKED_CONNECTIONS: Final = 60
+"""A sound pool does not grow by this many under a load of eight, and then again when the trial is repeated."""
+_DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN)
+_CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the calls that read or write")
+TOO_FEW_FAILURES: Final = NotTested(
+    "too_few_failures", "the request is too slow, or its rate is limited, so too few calls failed to empty a large pool"
+)
+
+
+class PoolExhausted(Evidence, frozen=True, tag="pool_exhausted"):
+    """After many failed calls, the request kept failing, or no longer called the dependency."""
+
+    failed_calls: Count
+    waited_seconds: Finite
+    outcome: Outcome
+
+
+class ConnectionsLeaked(Evidence, frozen=True, tag="connections_leaked"):
+    """The connections of failed calls were neither closed nor used again."""
+
+    failed_calls: Count
+    added_connections: Count
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if call.kind not in _DATA_KINDS:
+        yield _CARRIES_NO_DATA
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif not call.is_regular:
+        yield Gap.COLD_CALL
+    else:
+        trials = faults.lasting_failures(profile, call)
+        # An HTTP client returns an error status, but raises a reset. Other clients raise both.
+        for trial in trials if traits_of(call.protocol).is_http else trials[-1:]:
+            yield replace(trial, stage=Stage.SLOW, procedure=Procedure.FAIL_REPEATEDLY, only_for=_NAME)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    totals = history.repeated_failures
+    recovery = history.recovery
+    if totals is None:
+        return None
+    if recovery.exit_code is not None:
+        return SERVICE_EXITED
+    if totals.added_connections >= _MIN_LEAKED_CONNECTIONS:
+        return Weakness(Severity.HIGH, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
+    if recovery.is_complete:
+        return None if totals.is_exhaustive else TOO_FEW_FAILURES
+    if recovery.seconds < knowledge.settings.recovery_seconds:
+        return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
+    outcome = profile.outcome if recovery.succeeds else recovery.last_failure or history.outcome
+    return Weakness(Severity.HIGH, PoolExhausted(totals.failed_calls, recovery.seconds, outcome))
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: PoolExhausted | ConnectionsLeaked = finding.evidence
+    if isinstance(evidence, ConnectionsLeaked):
+        title = f"Failed calls to {name} leak connections"
+        symptom = f"{request} had left {evidence.added_connections} more connections open"
+    else:
+        title = f"Repeated errors of {name} exhaust the service"
+        failure = f"did without {name}" if evidence.outcome.is_good else describe_outcome(evidence.outcome)
+        symptom = f"{request} still {failure} when {name} had worked for {format_duration(evidence.waited_seconds)}"
+    return Description(
+        title=title,
+        text=f"After {count_of(evidence.failed_calls, 'failure')} of {finding.site.call} at {name}, {symptom}.",
+        fix="Release the connection, the response and any slot of a semaphore on every path, as with `finally`.",
+    )
+
+
+CHECK = Check(
+    name=_NAME,
+    summary="Many failed calls use up neither a pool nor connections.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,97 @@
+"""The work that a service does between requests: its subscriptions, and the calls that it repeats."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import Final
+
+from raftchaos.model.calls import Call, CallKind, CallOutcome
+from raftchaos.scan.planning.learning import CallKey, call_key
+
+_SUBSCRIPTION_BY_CANCELLATION: Final = {
+    "UNSUBSCRIBE": "SUBSCRIBE",
+    "PUNSUBSCRIBE": "PSUBSCRIBE",
+    "SUNSUBSCRIBE": "SSUBSCRIBE",
+    "UNLISTEN": "LISTEN",
+    "basic.cancel": "basic.consume",
+}
+_POLLING_KINDS: Final = frozenset({CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN})
+"""A ping is no background work, because it rightly ends with the pooled connection that it keeps alive."""
+_MAX_EARLY_CALLS: Final = 10_000
+"""The number of calls that are kept from the start of the service, whose migrations may make many more."""
+
+
+@dataclass(frozen=True)
+class BackgroundCall:
+    """A call that the idle service repeats, or with which it waits for messages."""
+
+    example: Call
+    period_seconds: float | None = None
+    """The longest time between two calls, or None for a subscription. It is infinite if it could not be measured."""
+
+    @property
+    def key(self) -> CallKey:
+        return call_key(self.example)
+
+
+class BackgroundLog:
+    """Keeps the calls that matter beyond the trial in which they were made."""
+
+    def __init__(self) -> None:
+        self._subscriptions: dict[tuple[int, str], Call] = {}
+        self.early_calls: dict[int, Call] = {}
+        """The first calls that may be those of a poller, by their IDs."""
+
+    def update(self, calls: Iterable[Call], open_connections: Collection[int]) -> None:
+        """Take calls into account that have started or changed."""
+        for call in calls:
+            if may_poll(call) and len(self.early_calls) < _MAX_EARLY_CALLS:
+                self.early_calls[call.id] = call
+            if _waits_for_messages(call):
+                self._subscriptions[call.connection, call.name] = call
+            else:
+                ended_name = _SUBSCRIPTION_BY_CANCELLATION.get(call.name, call.name)
+                self._subscriptions.pop((call.connection, ended_name), None)
+        self._subscriptions = {
+            key: call for key, call in self._subscriptions.items() if call.connection in open_connections
+        }
+
+    @property
+    def subscriptions(self) -> dict[CallKey, Call]:
+        """The subscriptions that are in force. A blocked call, such as BLPOP, counts as one."""
+        return {call_key(call): call for call in self._subscriptions.values()}
+
+
+def _waits_for_messages(call: Call) -> bool:
+    if call.name in _SUBSCRIPTION_BY_CANCELLATION.values():
+        return call.outcome is CallOutcome.ANSWERED
+    return call.kind is CallKind.BLOCKING and call.outcome is CallOutcome.PENDING
+
+
+def may_poll(call: Call) -> bool:
+    """Return whether a call would be background work if the idle service repeated it."""
+    return call.kind in _POLLING_KINDS
+
+
+def periodic_calls(idle_calls: Iterable[Call], earlier_calls: Iterable[Call], end: float) -> list[BackgroundCall]:
+    """Return the calls that the idle service was still repeating at the time `end`.
+
+    Args:
+        earlier_calls: Calls from before the idle time that no request explains. They show the period of a slow poller.
+    """
+    last_earlier_starts = {call_key(call): call.started_at for call in earlier_calls}
+    calls_by_key: defaultdict[CallKey, list[Call]] = defaultdict(list)
+    for call in filter(may_poll, idle_calls):
+        calls_by_key[call_key(call)].append(call)
+    periodic = []
+    for key, calls in calls_by_key.items():
+        starts = [call.started_at for call in calls]
+        for known_starts in (starts, [last_earlier_starts.get(key, starts[0]), *starts]):
+            period = max((later - earlier for earlier, later in pairwise(known_starts)), default=0.0)
+            if end - starts[-1] < 2 * period:
+                periodic.append(BackgroundCall(calls[-1], period))
+                break
+    return periodic

@@ -1,0 +1,192 @@
+"""Learns the background work of a service, disturbs it, and waits until the service is as it was before."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.scan.history.aftermath import ChangedResponse, IdleAftermath
+from raftchaos.scan.history.content import WHOLE_BODY
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History, Recovery
+from raftchaos.scan.planning.background import BackgroundCall, may_poll, periodic_calls
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.procedures.health import CIRCUIT_BREAKER_FACTOR, Health
+from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+_WATCH_SECONDS: Final = 3.0
+"""How long the idle service is watched if it has made calls outside of requests."""
+_MIN_FAULT_SECONDS: Final = 0.5
+"""A fault outlasts an immediate retry or reconnection."""
+_PERIOD_MARGIN: Final = 1.5
+"""The multiple of its period within which a poller is expected, which allows for jitter."""
+_MAX_COMPARED_REQUESTS: Final = 10
+
+
+class IdleService:
+    """Carries out the trials of background work."""
+
+    def __init__(
+        self, requests: Mapping[str, ScanRequest], tracer: Tracer, health: Health, knowledge: Knowledge
+    ) -> None:
+        self._requests = requests
+        self._tracer = tracer
+        self._health = health
+        self._knowledge = knowledge
+        self._unrepeated_calls: set[CallKey] = set()
+        """The calls to dependencies that no request uses. They belong either to the start or to a slow poller."""
+
+    # ---- Learning
+
+    async def learn(self, warm_up: WarmUp) -> None:
+        """Add the background calls to the knowledge, after the requests have been learned."""
+        knowledge = self._knowledge
+        if not any(profile.is_concurrent for profile in knowledge.working_profiles):
+            return
+        log = self._tracer.background
+        regular = {call.key for profile in knowledge.working_profiles for call in profile.calls}
+        first_send = min((period.start for period in warm_up.first_sends.values()), default=0.0)
+        unexplained = [
+            call
+            for call in log.early_calls.values()
+            if call.started_at < first_send or call_key(call) not in regular - knowledge.background.keys
+        ]
+        used = {dependency for profile in knowledge.working_profiles for dependency, _ in profile.all_calls}
+        unused = {call.proxy for call in unexplained} - used
+        subscriptions = log.subscriptions
+        started_at = now()
+        if unexplained or subscriptions:
+            await self._tracer.watch(min(_WATCH_SECONDS, knowledge.settings.timeout_seconds))
+            await self._tracer.wait_until(
+                lambda: unused <= {call.proxy for call in self._tracer.calls_since(started_at)},
+                max(knowledge.settings.timeout_seconds - _WATCH_SECONDS, _WATCH_SECONDS),
+            )
+        calls = periodic_calls(self._tracer.calls_since(started_at), unexplained, now())
+        calls += [BackgroundCall(call) for key, call in log.subscriptions.items() if key in subscriptions]
+        knowledge.background_calls = {call.key: call for call in calls}
+        self._unrepeated_calls = {call_key(call) for call in unexplained if call.proxy in unused}
+
+    def notice_slow_pollers(self, calls: Iterable[Call]) -> None:
+        """Add the calls of the service's start that it has repeated during a trial."""
+        if not self._health.has_restarted:
+            for call in filter(may_poll, calls):
+                if call_key(call) in self._unrepeated_calls:
+                    self._knowledge.background_calls.setdefault(call_key(call), BackgroundCall(call, math.inf))
+
+    # ---- Trials
+
+    async def run(self, trial: Trial) -> History:
+        """Inject a trial's faults while no request is in progress. The outcome is good if nothing has changed."""
+        work = self._knowledge.background_work(trial.dependency)
+        profiles = self._compared_profiles()
+        names = [profile.name for profile in profiles]
+        await self._health.ensure(names)
+        self._tracer.forget()
+        before = await self._send(profiles)
+        absent = await self._await_work(work)
+        if absent and self._health.can_restart:  # An earlier trial may have ended it.
+            await self._health.restart()
+            await self._health.wait_for_start(names)
+            absent = await self._await_work(work, self._knowledge.settings.recovery_seconds)
+            before = await self._send(profiles)
+        work = [call for call in work if call not in absent]
+        if not work:
+            return History(trial, Outcome(OutcomeKind.NO_RESPONSE), 0.0, took_effect=False)
+
+        self._health.note_faults(trial)
+        faults = await self._tracer.inject(trial.faults)
+        await self._tracer.watch(_cycle_seconds(work))
+        await self._tracer.revert_all()
+        took_effect = all(map(self._tracer.has_had_effect, faults))
+        reverted_at = now()
+        aftermath = await self._await_previous_state(trial, work, before)
+        outcome = Outcome(OutcomeKind.GOOD if aftermath.is_as_before else OutcomeKind.BAD_CONTENT)
+        history = History(trial, outcome, now() - reverted_at, took_effect, idle_aftermath=aftermath)
+        if (exit_code := self._health.exit_code()) is not None:
+            return replace(history, recovery=Recovery(exit_code=exit_code))
+        if aftermath.is_as_before:
+            return replace(history, took_effect=took_effect and not absent)
+        if self._health.can_restart:
+            await self._health.restart()
+            await self._health.wait_for_start(names)
+        return history
+
+    def _compared_profiles(self) -> list[RequestProfile]:
+        """Return the requests with the fewest calls, since those are most likely to be answered from memory."""
+        profiles = sorted(self._knowledge.working_profiles, key=lambda profile: (profile.writes, len(profile.calls)))
+        return profiles[:_MAX_COMPARED_REQUESTS]
+
+    async def _send(self, profiles: Iterable[RequestProfile]) -> dict[str, Outcome]:
+        outcomes = {}
+        async with Sends(self._tracer) as sends:
+            for profile in profiles:
+                send = sends.start(self._requests[profile.name], profile.patience_seconds)
+                await sends.wait([send], math.inf)
+                outcomes[profile.name] = send.response().outcome
+        return outcomes
+
+    async def _await_work(self, work: Sequence[BackgroundCall], extra_seconds: float = 0.0) -> list[BackgroundCall]:
+        """Wait for each background call, and return those that have not come."""
+        started_at = now()
+
+        def absent() -> list[BackgroundCall]:
+            calls = filter(may_poll, self._tracer.calls_since(started_at))
+            # A long poll stays pending, and a poller may get 404 even without faults.
+            made = {call_key(call) for call in calls if call.outcome is not CallOutcome.CONNECTION_LOST}
+            present = made | self._tracer.background.subscriptions.keys()
+            return [call for call in work if call.key not in present]
+
+        await self._tracer.refresh()
+        await self._tracer.wait_until(lambda: not absent(), _cycle_seconds(work) + extra_seconds)
+        return absent()
+
+    async def _await_previous_state(
+        self, trial: Trial, work: Sequence[BackgroundCall], before: Mapping[str, Outcome]
+    ) -> IdleAftermath:
+        """Wait for the background work and the responses. Requests are sent meanwhile, as they may revive the work."""
+        recovery_seconds = self._knowledge.settings.recovery_seconds + _cycle_seconds(work)
+        deadline = now() + CIRCUIT_BREAKER_FACTOR * self._knowledge.settings.recovery_seconds + _cycle_seconds(work)
+        profiles = [self._knowledge.profiles[name] for name, outcome in before.items() if outcome.is_good]
+        while True:
+            work = await self._await_work(work)
+            if not work:  # No backoff is left that would explain a long wait.
+                deadline = min(deadline, now() + recovery_seconds)
+            after = await self._send(profiles)
+            changes = [
+                change
+                for profile in profiles
+                # The recovery check tests the requests that call the dependency themselves.
+                if not profile.may_use(trial.dependency)
+                and (change := _compare(profile, before[profile.name], after[profile.name]))
+            ]
+            aftermath = IdleAftermath(
+                tuple(call.example.name for call in work if call.period_seconds is None),
+                tuple(call.example.name for call in work if call.period_seconds is not None),
+                tuple(changes),
+            )
+            if aftermath.is_as_before or now() >= deadline or self._health.exit_code() is not None:
+                return aftermath
+            if not work:
+                await self._tracer.watch(_MIN_FAULT_SECONDS)
+
+
+def _cycle_seconds(work: Iterable[BackgroundCall]) -> float:
+    """Return the time within which each of these calls is made."""
+    return _MIN_FAULT_SECONDS + _PERIOD_MARGIN * max((call.period_seconds or 0.0 for call in work), default=0.0)
+
+
+def _compare(profile: RequestProfile, before: Outcome, after: Outcome) -> ChangedResponse | None:
+    """Compare the values that had been stable from learning until the fault."""
+    # A number or a page of metrics may count the errors that the fault has caused.
+    changed = set(profile.content.changed_in(after.content)) - after.content.number_paths - {WHOLE_BODY}
+    changed.update(profile.content.missing_from(after.content))
+    changed.difference_update(profile.content.differences(before.content))
+    return ChangedResponse(profile.name, after, len(changed)) if changed or not after.is_good else None

@@ -1,0 +1,59 @@
+"""Makes a call fail so often that a pool which loses one slot with each error runs empty."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.scan.history.aftermath import RepeatedFailures
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+_SENDS: Final = 136
+"""It exceeds the common limits of 100 and 128 connections."""
+_SENDS_AT_ONCE: Final = 8
+"""It is so low that a sound pool need not grow much."""
+_MAX_SECONDS: Final = 4.0
+_CLOSING_SECONDS: Final = 0.3
+"""How long the service gets to close its surplus connections."""
+
+
+async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, knowledge: Knowledge) -> History:
+    """Send a request in waves under a trial's faults, until enough have failed or they no longer reach the faults."""
+    profile = knowledge.profiles[trial.request]
+    timeout = profile.patience_seconds + _SENDS_AT_ONCE * profile.seconds
+    faults = await tracer.inject(trial.faults)
+    connections_before = tracer.count_open_connections(trial.dependency)
+    started_at = now()
+    failed_calls = 0
+    is_exhaustive = False
+    async with Sends(tracer) as sends:
+        while not is_exhaustive and now() - started_at < _MAX_SECONDS:
+            wave = [sends.start(request, timeout) for _ in range(_SENDS_AT_ONCE)]
+            await sends.wait(wave, math.inf)
+            await tracer.refresh()
+            earlier_failed_calls = failed_calls
+            failed_calls = sum(len(tracer.calls_affected_by(fault)) for fault in faults)
+            if _is_rate_limited(wave):
+                break
+            is_exhaustive = len(sends.started) >= _SENDS or (bool(faults) and failed_calls == earlier_failed_calls)
+    await tracer.revert_all()
+
+    def added_connections() -> int:
+        return tracer.count_open_connections(trial.dependency) - connections_before
+
+    await tracer.wait_until(lambda: added_connections() <= _SENDS_AT_ONCE, _CLOSING_SECONDS)
+    # In a control, one success shows that the load alone has exhausted nothing.
+    outcome = max((send.response().outcome for send in wave), key=lambda outcome: outcome.is_good)
+    totals = RepeatedFailures(failed_calls, added_connections(), is_exhaustive)
+    return History(trial, outcome, now() - started_at, failed_calls > 0, repeated_failures=totals)
+
+
+def _is_rate_limited(sends: Sequence[Send]) -> bool:
+    return any(send.response().outcome.status == HTTPStatus.TOO_MANY_REQUESTS for send in sends)

@@ -1,0 +1,66 @@
+"""Finds the number of concurrent requests that fills a service's pool, by doubling it until the calls stop growing."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from typing import Final
+
+from raftchaos.model.calls import CallKind
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.procedures.in_flight import Send
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.tracer import Tracer
+
+_MAX_REQUESTS: Final = 260
+"""It exceeds Tomcat's 200 threads and Apache's 256 workers, and keeps the proxy below 1,024 file descriptors."""
+_MAX_DATABASE_REQUESTS: Final = 64
+"""A service without a pool must not use up the 100 connections that PostgreSQL allows by default."""
+_GROWING_REQUESTS: Final = 2
+"""How many of a dependency's requests get more than the usual load. Most of them share one pool."""
+_ARRIVAL_SECONDS: Final = 0.3
+"""The pause in the arrival of calls after which the remaining requests are taken to wait within the service."""
+
+
+class Saturation:
+    """Raises the load of the trials that saturate a service, and gives their controls the same load."""
+
+    def __init__(self, tracer: Tracer) -> None:
+        self._tracer = tracer
+        self._loads: defaultdict[str, dict[str, int]] = defaultdict(dict)
+        """The latest number of concurrent sends, by dependency and request."""
+
+    def initial_load(self, trial: Trial) -> int:
+        """Return the number of sends with which a trial begins."""
+        if trial.faults:
+            return CONCURRENT_REQUESTS
+        return self._loads[trial.dependency].get(trial.request, CONCURRENT_REQUESTS)
+
+    async def grow(self, trial: Trial, profile: RequestProfile, waiting: list[Send], send: Callable[[], Send]) -> None:
+        """Add to the waiting sends for as long as all of them reach the hanging dependency."""
+        loads = self._loads[trial.dependency]
+        if not trial.faults or (trial.request not in loads and len(loads) >= _GROWING_REQUESTS):
+            return
+        is_database = traits_of(self._tracer.clients[trial.dependency].protocol).is_database
+        limit = _MAX_DATABASE_REQUESTS if is_database else _MAX_REQUESTS
+        while await self._all_arrive(trial, profile, waiting) and len(waiting) < limit:
+            waiting += [send() for _ in range(min(len(waiting), limit - len(waiting)))]
+        loads[trial.request] = len(waiting)
+
+    async def _all_arrive(self, trial: Trial, profile: RequestProfile, waiting: list[Send]) -> bool:
+        def count_arrivals() -> int:
+            calls = [call for call in self._tracer.calls_since(waiting[0].sent_at) if call.proxy == trial.dependency]
+            connections = {call.connection for call in calls}
+            return max(len(connections), sum(call.kind not in (CallKind.CONNECT, CallKind.HANDSHAKE) for call in calls))
+
+        arrivals = count_arrivals()
+
+        def has_grown() -> bool:
+            return count_arrivals() > arrivals
+
+        while arrivals < len(waiting) and await self._tracer.wait_until(has_grown, _ARRIVAL_SECONDS + profile.seconds):
+            arrivals = count_arrivals()
+        # A send that has ended shows a short timeout or a bulkhead, so more load would not pile up.
+        return arrivals >= len(waiting) and not any(send.has_ended for send in waiting)
