@@ -26,6 +26,8 @@ _KINDS = {
     "BEGIN": CallKind.BEGIN,
     "COMMIT": CallKind.COMMIT,
     "connect": CallKind.CONNECT,
+    "SUBSCRIBE": CallKind.BLOCKING,
+    "UNSUBSCRIBE": CallKind.UNKNOWN,
 }
 
 

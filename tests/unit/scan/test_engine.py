@@ -718,7 +718,9 @@ async def test_a_poller_must_survive_a_fault(
 ) -> None:
     async def poll() -> None:
         while True:
-            await asyncio.sleep(period if await dependencies.call("b") else period + pause_after_error)
+            if not await dependencies.call("b"):
+                await asyncio.sleep(pause_after_error)
+            await asyncio.sleep(period)
 
     async def cart() -> int:
         await asyncio.sleep(0.1)

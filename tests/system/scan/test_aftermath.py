@@ -1,0 +1,48 @@
+"""Tests that a scan finds and replays what outlasts or hides a fault, and that its advice repairs it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raftchaos.scan.results import ScanResult
+from tests.support.services.sample_shops.deployment import SOURCES, running_dependencies, shop_command
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+
+@pytest.mark.servers
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("check", "work", "evidence"),
+    [
+        ("cache_fallback", "GET /cached", "cache_required"),
+        ("failover", "POST /sql_write", "stays_on_replica"),
+        ("failover", "POST /redis_write", "stays_on_replica"),
+        ("empty_result", "GET /empty_list", "empty_success"),
+        ("empty_result", "GET /empty_reply", "empty_success"),
+        ("leak", "GET /leaked_slot", "pool_exhausted"),
+        ("leak", "GET /leaked_connection", "connections_leaked"),
+        ("isolation", "GET /shared_pool", "other_requests_blocked"),
+        ("background", "subscribe", "lasting_change"),
+        ("background", "listen", "lasting_change"),
+        ("background", "poll", "lasting_change"),
+    ],
+)
+def test_a_weakness_replays_until_it_is_repaired(tmp_path: Path, check: str, work: str, evidence: str) -> None:
+    requests = ["GET /status"] if check == "background" else [work, "GET /status"]
+    background_work = [work] if check == "background" else []
+    with running_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+
+        def scan(option: str, *, repaired: bool) -> ScanResult:
+            shop = shop_command("python", ports, repaired=repaired)
+            command = [*shop.arguments[:-1], str(SOURCES / "aftermath_shop.py"), *background_work]
+            return run_scan(peer, option, *shop.url_options(requests), "--", *command, timeout_seconds=1.5)
+
+        (finding,) = scan(f"--check={check}", repaired=False).findings
+        assert finding.evidence["code"] == evidence
+        assert scan(f"--replay={finding.replay}", repaired=False).has_replayed_finding
+        repaired = scan(f"--replay={finding.replay}", repaired=True)
+
+    assert repaired.passed
+    assert not repaired.findings

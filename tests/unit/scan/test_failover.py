@@ -1,0 +1,25 @@
+"""Tests of the failover check."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.scan.check import Weakness
+from raftchaos.scan.checks import failover
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning.trials import Trial
+from tests.support.scan_traces import REJECTED, bad, call, knowledge_of, profile
+
+
+@pytest.mark.parametrize(("connections", "is_weakness"), [([1, 2, 1, 2, 1], True), ([1, 2, 3, 4, 5], False)])
+def test_a_pool_that_discards_each_read_only_connection_is_not_blamed(
+    connections: list[int], is_weakness: bool
+) -> None:
+    request = profile("POST /notes", [call("postgresql", "INSERT notes")])
+    knowledge = knowledge_of(request)
+    (trial,) = failover.plan(request, request.calls[0], knowledge)
+    assert isinstance(trial, Trial)
+    calls = tuple(call("postgresql", "INSERT notes", connection=number, **REJECTED) for number in connections)
+    judgment = failover.judge(History(trial, bad(), 10.0, True, calls), request, knowledge)
+    assert judgment is not None
+    assert isinstance(judgment, Weakness) is is_weakness
