@@ -28,18 +28,36 @@ _SESSION_CONTROL: Final = re.compile(
     rb"|\s*+rollback\s++(?:(?:work|transaction)\s++)?to\b"  # A rollback to a savepoint does not end the transaction.
 )
 _WRITING_SUBQUERY: Final = re.compile(rb"\s*+with\b.*?\(\s*+(?:insert|update|delete)\b", re.DOTALL)
-_FUNCTION_CALL: Final = re.compile(
-    rb"\s*+select\s++(?:[\w\s,.*\"`]*?\bfrom\s++|(?!.*\bfrom\b))(?P<name>[\w.\"`]++)\s*+\(", re.DOTALL
-)
-"""A query of a function instead of a table, such as `SELECT place_order(1)`. The function may write."""
-_BUILT_IN_FUNCTION: Final = re.compile(
-    rb"(?:pg_|current_|jsonb?_).*|now|version|database|sleep|cast|coalesce|set_config|last_insert_id|lastval|currval"
-    rb"|nextval|unnest|generate_series"
+_FUNCTION_NAME: Final = re.compile(rb"(?P<type_or_alias>(?:\bas|::|\))\s*+)?(?<![\w.\"`])(?P<name>[\w.\"`]++)\s*+\(")
+_COMMON_TABLE: Final = re.compile(rb"(?<![\w\"`])[\w\"`]++\s*+\([\w\s,\"`]*+\)\s*+as\s*+\(")
+"""The start of a common table expression with a list of columns, which looks like a call of a function."""
+_BUILT_IN_PREFIXES: Final = tuple(b"pg_ current_ json_ jsonb_ array_ regexp_ to_ date_ st_ ts_ bool_ bit_ utc_".split())
+_BUILT_IN_NAMES: Final = frozenset(
+    # The keywords that may precede a parenthesis
+    b"against all and any array as between by case distinct else except exists filter from group having ilike in index"
+    b" intersect interval is join key lateral like limit match materialized not offset on or over rollup row select"
+    b" some then union using values varying when where with recursive zone"
+    # The common functions of PostgreSQL and MySQL that change no table
+    b" abs age avg cardinality cast ceil ceiling char_length clock_timestamp coalesce concat concat_ws connection_id"
+    b" convert convert_tz count curdate currval database date datediff day decode dense_rank encode extract field"
+    b" find_in_set first_value floor format format_type found_rows from_unixtime gen_random_uuid generate_series"
+    b" greatest group_concat hex if ifnull instr isnull lag last_insert_id last_value lastval lead least left length ln"
+    b" locate log lower lpad ltrim make_interval max md5 min mod month nextval now nullif octet_length percentile_cont"
+    b" plainto_tsquery position power rand random rank replace right round row_number row_to_json rtrim set_config"
+    b" setweight sleep split_part sqrt string_agg string_to_array strpos substr substring sum timestampdiff timezone"
+    b" trim trunc unhex unix_timestamp unnest upper uuid version websearch_to_tsquery year".split()
 )
 _UPSERT: Final = re.compile(rb"\bon\s++(?:conflict|duplicate\s++key)\b|\binsert\s++ignore\b|\bwhere\s++not\s++exists\b")
 _RELATIVE_ASSIGNMENT: Final = re.compile(rb"=[\s(]*+[a-z_\"`][\w.\"`]*+\s*+(?:[-+*/]|\|\|)")
 """An assignment that depends on the old value of a column, such as `stock = stock - 1`."""
 _ROW_CHANGING_VERBS: Final = ("update", "delete", "replace", "merge", "truncate")
+
+
+def _calls_unknown_function(text: bytes) -> bool:
+    """Return whether a query calls a function that may write, as in `SELECT ship(id) FROM orders`."""
+    matches = _FUNCTION_NAME.finditer(_COMMON_TABLE.sub(b"(", text))
+    names = (match["name"].translate(None, b'"`') for match in matches if not match["type_or_alias"])
+    return any(name not in _BUILT_IN_NAMES and not name.startswith(_BUILT_IN_PREFIXES) for name in names)
 
 
 def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transaction: bool) -> CallDescription:
@@ -58,7 +76,7 @@ def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transact
         kind = CallKind.CONTROL
     elif _WRITING_SUBQUERY.match(text):
         kind = CallKind.WRITE
-    elif (function := _FUNCTION_CALL.match(text)) and not _BUILT_IN_FUNCTION.fullmatch(function["name"]):
+    elif verb == "select" and _calls_unknown_function(text):
         kind = CallKind.UNKNOWN
     else:
         kind = _KIND_BY_VERB.get(verb, CallKind.UNKNOWN)

@@ -499,6 +499,11 @@ def test_statements_are_classified(sql: bytes, name: str, kind: CallKind, is_ide
         (b"SELECT count(*) FROM orders", CallKind.READ),
         (b"SELECT id FROM orders WHERE id IN (1)", CallKind.READ),
         (b"SELECT now()", CallKind.READ),
+        (b"SELECT ship(id) FROM orders", CallKind.UNKNOWN),
+        (b'SELECT id, count(shop."ship" (id)) FROM orders', CallKind.UNKNOWN),
+        (b"WITH due AS (SELECT id FROM orders) SELECT 1 FROM due WHERE ship(id)", CallKind.UNKNOWN),
+        (b"WITH due(id) AS (SELECT 1) SELECT lower(name), 'f(x)', id::numeric(4) FROM due", CallKind.READ),
+        (b"SELECT CAST(id AS char(4)), rank() OVER (ORDER BY id) FROM (VALUES (1)) t(id)", CallKind.READ),
     ],
 )
 def test_a_query_of_a_function_may_write(sql: bytes, kind: CallKind) -> None:
