@@ -48,6 +48,7 @@ _REQUEST_OPTIONS: Final = (
     "excluded",
     "path_values",
     "allow_writes",
+    "verify",
     "timeout",
     "dry_run",
 )
@@ -70,6 +71,7 @@ class _Options:
     excluded: tuple[str, ...]
     path_values: tuple[str, ...]
     allow_writes: bool
+    verify: str | None
     enqueue: str | None
     done: str | None
     done_command: str | None
@@ -145,6 +147,11 @@ class _Options:
     "--allow-writes",
     is_flag=True,
     help="With --openapi: also send POST, PUT and PATCH, unless they appear destructive.",
+)
+@click.option(
+    "--verify",
+    metavar="COMMAND|URL",
+    help="Check your data after each trial. The command must exit with 0, or the URL respond with 2xx.",
 )
 @click.option(
     "--enqueue",
@@ -380,6 +387,9 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
     openapi: Path | str | None = options.openapi
     if options.openapi is not None and not is_url(options.openapi):
         openapi = Path(options.openapi)
+    verify: str | tuple[str, ...] | None = options.verify
+    if options.verify is not None and not is_url(options.verify):
+        verify = _split_command("--verify", options.verify)
     plan = ScanPlan(
         requests=tuple(parse_url_options(options.urls, headers)),
         application=application,
@@ -388,6 +398,7 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         operations=_operation_options(options),
         allow_writes=options.allow_writes,
         secret_dir=None if application is None else project_secret_dir([application.file]),
+        verify=verify,
         worker=worker,
         command=options.program,
         hosts=options.hosts,

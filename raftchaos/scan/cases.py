@@ -73,6 +73,8 @@ class Gap(StrEnum):
     """The service exited or stayed broken at some point, but no trial did that again."""
     TESTS_FAIL = "tests_fail"
     """Tests that had passed now fail without faults, probably because a trial has left data behind."""
+    INVARIANT_FAILS = "invariant_fails"
+    """The user's verification fails before the first fault."""
     TEST_SKIPPED = "test_skipped"
     """pytest skips the test, or expects it to fail."""
     WRITES_NOT_ALLOWED = "writes_not_allowed"

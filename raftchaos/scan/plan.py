@@ -74,6 +74,8 @@ class ScanPlan:
     """The configured proxies that may get faults. If there are none, all may."""
     settings: ScanSettings = field(default_factory=ScanSettings)
     start_timeout_seconds: float | None = None
+    verify: str | tuple[str, ...] | None = None
+    """The URL or the command with which the user checks their data after each trial of a request."""
     extra_checks: tuple[BaseCheck, ...] = ()
     """Checks in addition to the built-in and the installed ones."""
     only_checks: tuple[str, ...] = ()

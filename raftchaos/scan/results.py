@@ -96,6 +96,14 @@ class DependencyNeed(Record, frozen=True):
     """How long the request then took or, without a response, how long it was awaited."""
 
 
+class Leftover(Record, frozen=True):
+    """The writes that a request has made permanent before it failed halfway. They may or may not be damage."""
+
+    failure: Site
+    writes: tuple[tuple[Text, Text], ...]
+    """The dependency and the name of each write."""
+
+
 class ScannedRequest(Record, frozen=True):
     """A request, its calls, and its row of the matrix."""
 
@@ -109,6 +117,8 @@ class ScannedRequest(Record, frozen=True):
     """One entry for each dependency of the scan, in the same order."""
     failing_combinations: tuple[Texts, ...] = ()
     """The sets of optional dependencies that make the request fail when they are down together."""
+    leftover: Leftover | None = None
+    """The most that the request has left behind in any trial."""
 
 
 class SkippedRequest(Record, frozen=True):

@@ -31,6 +31,7 @@ from raftchaos.model.http_requests import split_origin
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, JobCheck
+from raftchaos.scan.checks import invariant
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
@@ -45,10 +46,12 @@ from raftchaos.scan.plan import (
     StillWaitingForService,
 )
 from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import ScanEvent
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.http_service import (
@@ -107,6 +110,9 @@ class Scan:
                 f"the replay needs the check {self._replay.check}, which this scan does not run",
                 hint="pass the same options as in the scan that reported the finding",
             )
+        if self._replay and self._replay.check == invariant.CHECK.name and plan.verify is None:
+            raise UsageError("this replay needs --verify", hint="pass it as in the scan that reported the finding")
+        self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
         self._created_at = now()
         self._application = None if plan.application is None else plan.application.spec
         own_requests = application_requests(self._application) if self._application else []
@@ -222,7 +228,9 @@ class Scan:
             check.compares_requests for check in self._selection.checks if check.name == replay.check
         ):
             requests = [request for request in requests if replay.selects_request(request.name)]
-        return dataclasses.replace(service, requests=requests, skipped_requests=self.skipped_requests)
+        return dataclasses.replace(
+            service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
+        )
 
     async def _run_engine(
         self, session: ScanSession, workload: Workload[Any, Any, Any], on_event: Callable[[ScanEvent], None]
@@ -259,6 +267,9 @@ class Scan:
         )
         if result.stopped_by is None and not result.is_replay and self._has_skipped_named_request(self.result):
             self.result = replace(self.result, stopped_by=Gap.REQUEST_FAILS)
+        if self._verifier is not None and result.stopped_by is Gap.INVARIANT_FAILS:
+            message = f"without any fault, --verify {describe_outcome(self._verifier.latest)}"
+            self.workload_error = RaftchaosError(f"{message}: {self._verifier.error_line}".removesuffix(": "))
         storage_error = None
         try:
             await session.finish(self.report())

@@ -9,16 +9,18 @@ from __future__ import annotations
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
 from raftchaos.records.record import Count
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effects import normal_transactions
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import commit_points, stored_writes, surely_writes, transactions
-from raftchaos.scan.planning import faults
+from raftchaos.scan.planning import faults, interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Procedure
 from raftchaos.scan.report.libraries import client_advice
 from raftchaos.scan.report.wording import format_times, paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
@@ -49,27 +51,52 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield points
         return
     for point in points:
-        if all(write.is_idempotent for write in point.writes):
+        if all(_is_idempotent(write, profile) for write in point.writes):
             yield _IDEMPOTENT
         else:
             yield faults.single_failure(profile, point.call, "lose_reply", {}, **point.selector)
+            if _succeeds_without_reply(profile, point.call, knowledge):
+                first = next(each for each in profile.last_calls if call_key(each) == point.call.key)
+                yield interruptions.late_reply(profile, first)
+
+
+def _succeeds_without_reply(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> bool:
+    """Return whether the request has got over a held call, perhaps by a retry that only a timeout causes."""
+    return (
+        profile.is_concurrent
+        and profile.writes
+        and any(
+            past.trial.procedure is Procedure.HOLD and past.trial.call == call.name and past.outcome.is_good
+            for past in knowledge.past_trials(profile.name, call.dependency)
+        )
+    )
+
+
+def _is_idempotent(write: Call, profile: RequestProfile) -> bool:
+    """Return whether a retry changes nothing. After WATCH, it computes even a SET from the first attempt's result."""
+    guarded_writes = (each for group in normal_transactions(profile) if group.is_guarded for each in group.writes)
+    return write.is_idempotent and not (write.in_transaction and call_key(write) in map(call_key, guarded_writes))
 
 
 def _is_always_idempotent(call: DistinctCall, profile: RequestProfile) -> bool:
-    return all(other.is_idempotent for other in (call.example, *profile.last_calls) if call_key(other) == call.key)
+    return all(
+        _is_idempotent(other, profile) for other in (call.example, *profile.last_calls) if call_key(other) == call.key
+    )
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
-    if not history.trial.has_fault("lose_reply"):
+    if not history.trial.has_fault("lose_reply") and history.trial.procedure is not Procedure.REPLY_LATE:
         return None
-    confirmed_writes = stored_writes(history.calls)
     unconfirmed_writes = [
         write for final_call, writes in transactions(history.calls) if final_call.fault_ids for write in writes
     ]
+    confirmed_writes = [write for write in stored_writes(history.calls) if write not in unconfirmed_writes]
     judgment: Judgment = Gap.NO_OUTCOME if history.outcome.kind is OutcomeKind.NO_RESPONSE else None
     for write in unconfirmed_writes:
         normal = profile.distinct_call(write)
-        if normal is None or write.rows_changed == 0 or write.is_idempotent:
+        if normal is None or write.rows_changed == 0 or _is_idempotent(write, profile):
+            continue
+        if not any(attempt in confirmed_writes for attempt in _further_attempts(write, history)):
             continue
         others = [other for other in confirmed_writes if call_key(other) == call_key(write)]
         if write.idempotency_key_digest:
@@ -86,6 +113,24 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             is_reading = profile.is_concurrent and not profile.writes
             return Weakness(Severity.LOW if is_reading else Severity.HIGH, evidence, write.name)
     return judgment
+
+
+def _further_attempts(write: Call, history: History) -> list[Call]:
+    """Return the later calls with the content of a write or, without any, the next one of its name.
+
+    Other calls of that name do other work, such as claiming the next job once the first is found to be taken.
+    """
+    interrupted_id = max(call.id for call in (write, *history.affected_calls))
+    namesakes = [
+        call
+        for call in history.calls
+        if call.id > interrupted_id
+        and call_key(call) == call_key(write)
+        and call.outcome in (CallOutcome.ANSWERED, CallOutcome.ERROR)
+    ]
+    if identical := [call for call in namesakes if call.digest == write.digest]:
+        return [] if write.is_idempotent else identical
+    return namesakes[:1]
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

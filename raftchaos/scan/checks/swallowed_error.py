@@ -7,7 +7,9 @@ reports a lost write only with a sign that it is the purpose of the request:
 - it is the request's first INSERT, or
 - it is an HTTP call whose reset fails the request, so that only its error status goes unnoticed.
 
-These signs are guesses, so a write that is lost without any of them counts as not tested.
+A write is also lost if its COMMIT fails or is answered with ROLLBACK, which is reported as a success without a commit.
+
+The signs are guesses, so a write that is lost without any of them counts as not tested.
 """
 
 from __future__ import annotations
@@ -21,9 +23,11 @@ from raftchaos.model.calls import Call, CallProtocol
 from raftchaos.report import fixes
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import (
+    BACKGROUND_WORK_SECONDS,
     commit_points,
     may_write,
     stored_writes,
@@ -31,7 +35,7 @@ from raftchaos.scan.history.writes import (
     transactions,
     words_of,
 )
-from raftchaos.scan.planning import faults
+from raftchaos.scan.planning import interruptions
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage
@@ -48,9 +52,6 @@ _BOOKKEEPING_WORDS: Final = frozenset(
 """Words in the name of a table or a route that mark a write as best effort."""
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
-_RETRY_GRACE_SECONDS: Final = 1.5
-"""The time in which a service may still make the write after its response, as a retry in the background would."""
-
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
@@ -66,6 +67,14 @@ class FailedWriteConfirmed(Evidence, frozen=True, tag="failed_write_confirmed"):
     outcome: Outcome
 
 
+class FailedCommitConfirmed(Evidence, frozen=True, tag="failed_commit_confirmed"):
+    """A transaction was not committed, yet the request succeeded."""
+
+    outcome: Outcome
+    is_rolled_back: bool = False
+    """Whether the server answered COMMIT with ROLLBACK, because of an earlier error. Otherwise COMMIT itself failed."""
+
+
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
     points = commit_points(profile, call)
     if not isinstance(points, list):
@@ -76,14 +85,23 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield _ONLY_PROMISED
     else:
         for point in points:
-            yield from faults.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
+            yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     trial = history.trial
     if history.outcome.kind is OutcomeKind.NO_RESPONSE:
         return Gap.NO_OUTCOME
-    if not history.outcome.is_good or trial.stage is not Stage.LASTING_FAILURE:
+    if not history.outcome.is_good:
+        return None
+    effects = Effects.of(history)
+    failed_commits = [
+        transaction
+        for transaction in effects.failed
+        if transaction.commit and transaction.is_explicit and any(call.fault_ids for call in transaction.calls)
+    ]
+    is_single_failure = trial.stage is Stage.SINGLE_FAILURE and profile.is_concurrent and not effects.unknown
+    if trial.stage is not Stage.LASTING_FAILURE and not (is_single_failure and failed_commits):
         return None
     if HTTPStatus.ACCEPTED in (profile.outcome.status, history.outcome.status):
         return None
@@ -95,6 +113,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     for final_call, writes in transactions(history.calls):
         if final_call.fault_ids:
             failed_keys.update(map(call_key, writes))
+    failed_keys.update(call_key(write) for transaction in failed_commits for write in transaction.attempted_writes)
     missing_writes = Counter(map(call_key, normal_writes)) - Counter(map(call_key, stored))
     complete_keys = stored_keys - missing_writes.keys()
     if failed_keys <= complete_keys | {call_key(call) for call in history.calls if not may_write(call)}:
@@ -113,7 +132,10 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     )
     if not (stored_nothing or first_insert in lost_writes or ignores_status):
         return MAY_BE_BEST_EFFORT
-    return Weakness(Severity.HIGH, FailedWriteConfirmed(history.outcome), profile.name, _RETRY_GRACE_SECONDS)
+    evidence: Evidence = FailedWriteConfirmed(history.outcome)
+    if failed_commits:
+        evidence = FailedCommitConfirmed(history.outcome, failed_commits[-1].is_aborted)
+    return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
 
 
 def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
@@ -140,7 +162,18 @@ def _is_insert(write: Call) -> bool:
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
-    evidence: FailedWriteConfirmed = finding.evidence
+    evidence: FailedWriteConfirmed | FailedCommitConfirmed = finding.evidence
+    if isinstance(evidence, FailedCommitConfirmed):
+        result = "the transaction was not committed"
+        fix = "Let the request fail if COMMIT does. In Knex, `trx.commit()` hides that: pass `transaction` a callback."
+        if evidence.is_rolled_back:
+            result = "COMMIT was answered with ROLLBACK"
+            fix = "Any error aborts a PostgreSQL transaction. Let it fail the request, or roll back to a savepoint."
+        return Description(
+            title=f"Success without a commit to {name}: {without_backticks(finding.cause)}",
+            text=f"When {finding.site.call} failed, {result}, but {request} {describe_outcome(evidence.outcome)}.",
+            fix=fix,
+        )
     return Description(
         title=f"Swallowed error from {name}: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call} never reached {name}, {request} still {describe_outcome(evidence.outcome)}.",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from http import HTTPStatus
 
 from raftchaos.model.calls import Call
 from raftchaos.scan.cases import Gap
@@ -46,6 +47,14 @@ class Recovery:
 
 
 @dataclass(frozen=True)
+class Verification:
+    """How the user's own check of their data ended before and after a trial."""
+
+    before: Outcome
+    after: Outcome
+
+
+@dataclass(frozen=True)
 class History:
     """The events of one trial."""
 
@@ -60,6 +69,13 @@ class History:
     """The request's calls, in order. It is empty if requests overlapped, because calls cannot be attributed then."""
     sent_at: float = 0.0
     """When the request was sent, on the clock of `calls`."""
+    trace: tuple[Call, ...] = ()
+    """The same calls together with background traffic, from which the request's COMMIT or ROLLBACK cannot be told."""
+    later_calls: tuple[Call, ...] = ()
+    """The calls that followed the trace, when the request was sent again without faults."""
+    wrong_responses: tuple[Response, ...] | None = None
+    """The responses that were still wrong after the time to recover, or None if none could be compared."""
+    verification: Verification | None = None
     bystanders: tuple[Response, ...] = ()
     recovery: Recovery = Recovery()
     failed_sends: int = 0
@@ -83,6 +99,23 @@ class History:
         if self.outcome.kind is OutcomeKind.NO_CONNECTION and self.recovery.exit_code is not None:
             return Gap.SERVICE_EXITED
         return None if self.has_all_calls else Gap.TOO_MANY_CALLS
+
+    @property
+    def responded_at(self) -> float:
+        """When the request ended, on the clock of `calls`."""
+        return self.sent_at + self.seconds
+
+    @property
+    def has_response(self) -> bool:
+        """Whether the request ended while the faults were active."""
+        return self.outcome.kind is not OutcomeKind.NO_RESPONSE
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the client was told that its request has failed. Status 202 in place of 201 does not say that."""
+        if self.outcome.kind is OutcomeKind.BAD_STATUS:
+            return (self.outcome.status or 0) >= HTTPStatus.BAD_REQUEST
+        return self.outcome.kind in (OutcomeKind.BAD_CONTENT, OutcomeKind.NO_CONNECTION)
 
     @property
     def affected_calls(self) -> list[Call]:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.model.calls import Call, CallKind, CallOutcome
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested
+from raftchaos.scan.history.transactions import may_write as may_write
+from raftchaos.scan.history.transactions import split_transactions
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
@@ -21,6 +22,8 @@ _QUERY_WORDS: Final = frozenset(
 
 This is a guess. It can keep a weakness from being reported, but never lets a case pass.
 """
+BACKGROUND_WORK_SECONDS: Final = 1.5
+"""The time after a response in which a service may still retry a write, undo one, or roll back."""
 NOT_A_WRITE: Final = NotApplicable("not_a_write", "the call stores nothing")
 
 
@@ -38,13 +41,6 @@ def is_query(name: str) -> bool:
     return name.startswith("POST ") and not _QUERY_WORDS.isdisjoint(words_of(name.rpartition("/")[2]))
 
 
-def may_write(call: Call) -> bool:
-    """Return whether a call writes, or does not show what it does, as a Redis script or SQL's CALL."""
-    return call.kind in (CallKind.WRITE, CallKind.UNKNOWN) or (
-        call.kind is CallKind.BLOCKING and not call.is_idempotent
-    )
-
-
 def surely_writes(call: Call, profile: RequestProfile) -> bool:
     """Return whether a call writes. A statement shows that, whereas a POST may be a query."""
     if not traits_of(call.protocol).is_http:
@@ -58,19 +54,11 @@ def transactions(calls: Iterable[Call]) -> list[tuple[Call, list[Call]]]:
 
     That is a COMMIT with the accepted writes of its transaction, or a write outside of a transaction with itself.
     """
-    result: list[tuple[Call, list[Call]]] = []
-    uncommitted: dict[int, list[Call]] = defaultdict(list)
-    for call in calls:
-        if may_write(call) and not call.in_transaction:
-            result.append((call, [call]))
-        elif may_write(call) and call.outcome is CallOutcome.ANSWERED:
-            uncommitted[call.connection].append(call)
-        elif call.kind is CallKind.COMMIT:
-            result.append((call, uncommitted.pop(call.connection, [])))
-        elif call.kind is CallKind.ROLLBACK or (call.outcome is CallOutcome.ERROR and call.in_transaction):
-            # After an error, PostgreSQL answers COMMIT by rolling back.
-            uncommitted.pop(call.connection, None)
-    return result
+    return [
+        (transaction.commit, [] if transaction.is_aborted else transaction.writes)
+        for transaction in split_transactions(calls)
+        if transaction.commit is not None
+    ]
 
 
 def stored_writes(calls: Iterable[Call]) -> list[Call]:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass, field
 
+from raftchaos.model.calls import Call
+from raftchaos.scan.history.effects import left_behind
 from raftchaos.scan.history.outcomes import Outcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.irregular_calls import with_fallback_calls
-from raftchaos.scan.planning.learning import SETUP_KINDS, Background, CallKey, RequestProfile
+from raftchaos.scan.planning.learning import SETUP_KINDS, Background, CallKey, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.settings import ScanSettings
 
@@ -24,6 +26,8 @@ class PastTrial:
     affected_calls: int
     has_pending_call: bool
     reached_dependencies: frozenset[str]
+    left_behind: tuple[CallKey, ...] = ()
+    """The writes that became permanent, if the request failed before it had made all of them."""
 
 
 @dataclass
@@ -36,6 +40,8 @@ class Knowledge:
     """The profile of each request, by its name."""
     client_libraries: dict[str, str] = field(default_factory=dict)
     """The client library of each dependency, as far as its handshake has revealed it."""
+    has_invariant: bool = False
+    """Whether the user's own verification follows each trial."""
     past: dict[bytes, PastTrial] = field(default_factory=dict)
     """The trials that have taken effect, by their keys."""
     background_calls: dict[CallKey, BackgroundCall] = field(default_factory=dict)
@@ -60,12 +66,18 @@ class Knowledge:
             len(history.affected_calls),
             history.has_pending_call,
             reached,
+            tuple(map(call_key, left_behind(history, self.profiles[trial.request]))),
         )
 
     def background_work(self, dependency: str) -> list[BackgroundCall]:
         """Return the background calls to a dependency that a trial can wait for."""
         calls = self.background_calls.values()
         return [call for call in calls if call.example.proxy == dependency and call.period_seconds != math.inf]
+
+    def needs(self, request: str, call: Call) -> bool:
+        """Return whether a failure of a call has made a request fail, so that the call is not best effort."""
+        trials = self.past_trials(request, call.proxy)
+        return any(past.trial.call == call.name and not past.outcome.is_good for past in trials)
 
     def past_trials(self, request: str, dependency: str) -> list[PastTrial]:
         """Return the trials of a request in which only this dependency had a fault."""

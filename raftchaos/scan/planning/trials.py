@@ -33,6 +33,12 @@ class Procedure(Enum):
 
     SEND = auto()
     """Send the request once, and wait for it to end."""
+    REPLY_LATE = auto()
+    """Send the request once, and deliver a held reply well after the request has ended."""
+    READ_BACK = auto()
+    """Send the request once, and compare the responses to the trial's bystanders before and after it."""
+    REFILL = auto()
+    """Send the request while the trial's context makes it miss a cache, and compare its later responses."""
     HOLD = auto()
     """Send the request, and wait while its call is held. Trials of this kind overlap with each other."""
     KEEP_SENDING = auto()
@@ -70,7 +76,7 @@ class Trial:
     needs_outcome: bool = True
     """Whether the faults stay until the request has ended. Otherwise its first second or two tell enough."""
     bystanders: tuple[str, ...] = ()
-    """Other requests, which do not use the dependency."""
+    """Other requests, which show whether the faults affect them too."""
     preparation: Preparation = Preparation.NONE
     context: tuple[TrialFault, ...] = ()
     """Faults that only make the request reach the call, such as an outage of a cache. The control has them too."""
@@ -108,6 +114,11 @@ class Trial:
     def requests(self) -> tuple[str, ...]:
         """All requests that the trial sends."""
         return (self.request, *self.bystanders)
+
+    @property
+    def sends_once(self) -> bool:
+        """Whether the calls in the trial's history are those of a single send to the warm service."""
+        return self.procedure in (Procedure.SEND, Procedure.REPLY_LATE) and self.preparation is Preparation.NONE
 
     def has_fault(self, *fault_types: str) -> bool:
         return any(fault.type in fault_types for fault in self.faults)

@@ -16,6 +16,8 @@ from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS, brief_delay, out
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import RequestProfile
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.procedures import late_effects
+from raftchaos.scan.procedures.cached_responses import CachedResponses
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.hold import HeldCalls
 from raftchaos.scan.procedures.idle import IdleService
@@ -73,12 +75,17 @@ class TrialRunner:
             await self._tracer.watch(grace_seconds)
         elif trial.procedure is Procedure.FAIL_REPEATEDLY:
             history = await fail_repeatedly(trial, self._requests[trial.request], self._tracer, self._knowledge)
+        elif trial.procedure in (Procedure.READ_BACK, Procedure.REFILL):
+            reads = CachedResponses(self._requests, self._tracer, self._knowledge)
+            history = await reads.run(trial, lambda: self._send_once(trial, grace_seconds))
         elif trial.procedure is Procedure.KEEP_SENDING:
             history = await self._keep_sending(trial)
             await self._tracer.watch(grace_seconds)
         else:
             history = await self._send_once(trial, grace_seconds)
-        return replace(history, recovery=await self._recover(history))
+        history = replace(history, recovery=await self._recover(history))
+        timeout = self._knowledge.settings.timeout_seconds
+        return await late_effects.with_later_calls(history, self._tracer, self._requests[trial.request], timeout)
 
     async def run_overlapping(self, trials: Sequence[Trial], grace_seconds: float = 0.0) -> HeldCalls:
         """Run trials whose calls are held, all at the same time. Only the first is certain to get a history."""
@@ -164,12 +171,17 @@ class TrialRunner:
             await self._tracer.refresh()
             await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), _LATE_CALL_SECONDS)
             await self._tracer.watch(2 * profile.linger_seconds)
+            if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
+                await late_effects.outlast_client(self._tracer, faults, response)
             await self._tracer.revert_all()
+            if send.has_ended and profile.is_concurrent:
+                await late_effects.watch_for_late_writes(self._tracer, trial, profile, response)
             await sends.wait([send], profile.patience_seconds)
         await self._tracer.watch(grace_seconds)
         took_effect = self._took_effect(trial, faults, send.sent_at)
-        calls = profile.own_calls(self._tracer.calls_since(send.sent_at), self._knowledge.background)
-        return History(trial, response.outcome, response.seconds, took_effect, calls, send.sent_at)
+        trace = tuple(self._tracer.calls_since(send.sent_at))
+        calls = profile.own_calls(trace, self._knowledge.background)
+        return History(trial, response.outcome, response.seconds, took_effect, calls, send.sent_at, trace)
 
     async def _send_on_new_connection(
         self, trial: Trial, faults: Sequence[TrialFault], send_and_wait: Callable[[], Awaitable[Send]]

@@ -22,6 +22,7 @@ class ClientAdvice(NamedTuple):
     reconnect: str = ""
     exit: str = ""
     duplicate_write: str = ""
+    late_write: str = ""
     retries: str = ""
     batching: str = ""
 
@@ -49,7 +50,8 @@ _REDIS_LIBRARIES: Final = (
             "and can repeat a write, so also set `retry=Retry(NoBackoff(), 0)`. " + _REDIS_PY_WATCH,
             reconnect="In redis-py, `health_check_interval` tests idle connections before they are used.",
             duplicate_write="In redis-py, send it with a client that has `retry=Retry(NoBackoff(), 0)`. "
-            + _REDIS_PY_WATCH,
+            + _REDIS_PY_WATCH
+            + " Call `watch()` and `execute()` yourself, and retry only if no connection was lost.",
             retries="In redis-py, set `retry=Retry(ExponentialBackoff(), 2)`, for commands that are safe to repeat.",
         ),
     ),
@@ -61,6 +63,7 @@ _REDIS_LIBRARIES: Final = (
             reconnect="In ioredis, set `socketTimeout`, and let `retryStrategy` always return a delay. "
             + _IOREDIS_NO_RESEND,
             duplicate_write="In ioredis, set `autoResendUnfulfilledCommands: false`.",
+            late_write="In ioredis, set `maxRetriesPerRequest: 0` and `enableOfflineQueue: false`.",
             retries="In ioredis, set `maxRetriesPerRequest: 0`, and return growing delays from `retryStrategy`.",
         ),
     ),

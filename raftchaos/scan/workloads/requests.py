@@ -18,7 +18,7 @@ from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanS
 from raftchaos.scan.check import Check, Judgment, Plan
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
-from raftchaos.scan.planning import faults, matrix
+from raftchaos.scan.planning import faults, interruptions, matrix
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Occurrence, RequestProfile
 from raftchaos.scan.planning.schedule import Schedule
@@ -28,8 +28,9 @@ from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
+from raftchaos.scan.procedures.verify import Verifier
 from raftchaos.scan.progress import LearningFinished, ScanEvent
-from raftchaos.scan.results import Dependency, LearnedCall, ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.results import Dependency, LearnedCall, Leftover, ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.tracer import Tracer, now
@@ -64,6 +65,7 @@ class Service:
     """Its process, if the scan has started it and may restart it."""
     warm_up: WarmUp = field(default_factory=WarmUp)
     skipped_requests: Sequence[SkippedRequest] = ()
+    verifier: Verifier | None = None
 
 
 def _may_fill_cache(profile: RequestProfile) -> bool:
@@ -92,7 +94,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         self._service = service
         self._requests = {request.name: request for request in service.requests}
         self._on_event = on_event
-        self._knowledge = Knowledge(settings)
+        self._knowledge = Knowledge(settings, has_invariant=service.verifier is not None)
         self._health = Health(self._requests, service.target, self.tracer, self._knowledge, on_event)
         self._runner = TrialRunner(self._requests, self.tracer, self._health, self._knowledge, service.warm_up)
         self._schedule = Schedule(self._knowledge)
@@ -113,6 +115,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self.tracer.dropped_calls:
             self._gaps[Site()] = Gap.TOO_MANY_CALLS
         self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
+        if self._service.verifier is not None and not (await self._service.verifier.verify()).after.is_good:
+            raise ScanStopped(Gap.INVARIANT_FAILS)
 
     def sites(self) -> Iterable[Site]:
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
@@ -163,12 +167,20 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if not site.request:
             return []
         profile = self._knowledge.profiles[site.request]
-        return [faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
+        at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)
+        return [*at_call, faults.hang(profile, site.dependency), faults.half_open(profile, site.dependency)]
 
     def next_batch(self, pending: Sequence[Trial]) -> Sequence[Trial]:
-        return self._schedule.next_batch(pending)
+        batch = self._schedule.next_batch(pending)
+        verifier = self._service.verifier
+        if verifier is None or not verifier.latest.is_good:
+            return batch
+        # If writing requests overlapped, a broken invariant could not be charged to one of them.
+        return [trial for trial in batch if not self._knowledge.profiles[trial.request].writes] or batch[:1]
 
     def reason_to_skip(self, trial: Trial, *, has_similar_finding: bool) -> Gap | None:
+        if interruptions.has_no_timeout_to_exceed(trial, self._knowledge):
+            return Gap.NO_OUTCOME
         if has_similar_finding and (trial.has_fault("blackhole") or (trial.only_for and trial.stage is Stage.SLOW)):
             return Gap.SIMILAR_FINDING
         has_had_load = self._repeated_failure_seconds[trial.dependency] > _REPEATED_FAILURES_SECONDS
@@ -192,6 +204,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
             replace(history, has_all_calls=self.tracer.dropped_calls == dropped_calls) for history in histories
         ]
         self._runner.idle_service.notice_slow_pollers(self.tracer.calls_since(0.0))
+        histories = await self._verified(histories)
         for history in histories:
             if history.took_effect:
                 self._knowledge.remember(history)
@@ -199,6 +212,17 @@ class RequestWorkload(Workload[Check, Trial, History]):
             histories, key=lambda history: history.recovery.is_complete, default=self._last_history
         )
         return histories
+
+    async def _verified(self, histories: list[History]) -> list[History]:
+        """Add the result of the user's verification to histories. It may need the service, which must work first."""
+        if self._service.verifier is None or not histories:
+            return histories
+        try:
+            await self._health.ensure(history.trial.request for history in histories)
+        except ScanStopped:  # These histories must still be judged. The next trial raises it again.
+            return histories
+        verification = await self._service.verifier.verify()
+        return [replace(history, verification=verification) for history in histories]
 
     async def _hold(self, batch: Sequence[Trial]) -> list[History]:
         try:
@@ -300,6 +324,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 if repetition.took_effect or not repetition.recovery.is_complete:
                     break
         recovery = await self._probe_damaged_request(history) or repetition.recovery
+        if history.verification is not None and history.verification.after.is_good:
+            (verified,) = await self._verified([history])
+            if verified.verification != history.verification:  # Otherwise the next trial would get the blame.
+                self._revisions.append(verified)
         return replace(repetition, recovery=recovery, has_all_calls=self.tracer.dropped_calls == dropped_calls)
 
     def kind_of(self, trial: Trial) -> Stage:
@@ -327,6 +355,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
     def complete(self, result: ScanResult) -> ScanResult:
         return msgspec.structs.replace(result, requests=self._scanned_requests())
 
+    def _leftover(self, request: str) -> Leftover | None:
+        trials = [past for past in self._knowledge.past.values() if past.trial.request == request and past.left_behind]
+        largest = max(trials, key=lambda past: len(past.left_behind), default=None)
+        return None if largest is None else Leftover(largest.trial.site, tuple(dict.fromkeys(largest.left_behind)))
+
     def _scanned_requests(self) -> tuple[ScannedRequest, ...]:
         return tuple(
             ScannedRequest(
@@ -337,6 +370,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 tuple(LearnedCall(call.dependency, call.name, call.kind, call.count) for call in profile.calls),
                 matrix.needs(profile, sorted(self.tracer.clients), self._knowledge),
                 matrix.failing_combinations(profile, self._knowledge),
+                self._leftover(profile.name),
             )
             for profile in self._knowledge.profiles.values()
         )

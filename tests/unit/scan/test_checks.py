@@ -155,6 +155,12 @@ def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
             id="no rows changed",
         ),
         pytest.param(transaction(), transaction(**RESET) + transaction()[:2], None, id="not committed"),
+        pytest.param(
+            [sql("UPDATE jobs")],
+            [sql("UPDATE jobs", **RESET), sql("UPDATE jobs", rows_changed=0), sql("UPDATE jobs", digest="next job")],
+            None,
+            id="other work after a repetition without effect",
+        ),
     ],
 )
 def test_duplicate_write(normal, observed, expected):

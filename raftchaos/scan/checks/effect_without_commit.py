@@ -1,0 +1,181 @@
+"""The effect without commit check: a charge, a mail or a job must not go out if the database keeps no record of it.
+
+This is the dual-write problem. An outbox sends nothing unless the commit succeeds. A pending record and a compensating
+call both show as a further write. A call may also be a query or a metric, so a finding needs evidence that it is not:
+
+- It precedes the failure, the request fails without it, and its protocol shows that it creates something.
+- Or it follows a failed COMMIT, but not a failed statement. So it is meant to announce a success.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import AMQP_PUBLISH_CALL, Call, CallKind, CallProtocol
+from raftchaos.records.record import Text
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effects import Effects, count_calls, names_of
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import (
+    BACKGROUND_WORK_SECONDS,
+    commit_points,
+    surely_writes,
+)
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Stage, Trial
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.wording import request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+_MESSAGE_CALLS: Final = frozenset({AMQP_PUBLISH_CALL, "produce", "lpush", "rpush", "xadd", "publish", "spublish"})
+"""The calls that hand a message to AMQP, Kafka or Redis, in lower case."""
+
+MAY_BE_HARMLESS: Final = NotTested(
+    "may_be_harmless",
+    "a call to another dependency went out although nothing was committed, which is right for a query or a metric. "
+    "Make sure that it is one",
+)
+_NO_DUAL_WRITE: Final = NotApplicable("no_dual_write", "the call is no database write beside an effect elsewhere")
+
+
+class EffectNotRecorded(Evidence, frozen=True, tag="effect_not_recorded"):
+    """Another dependency accepted a call, and the request neither stored anything nor tried to take the call back."""
+
+    dependency: Text
+    call: Text
+    follows_commit: bool
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    points = commit_points(profile, call)
+    external_calls = [other for other in profile.calls if _may_be_effect(other.example)]
+    if not isinstance(points, list):
+        yield points
+    elif not traits_of(call.protocol).is_database or not external_calls:
+        yield _NO_DUAL_WRITE
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    else:
+        for point in points:
+            # The reactions to these failures are the evidence for the trials at the call itself.
+            for other in (*external_calls, profile.all_calls[call_key(point.writes[0])]):
+                yield faults.lasting_failures(profile, other)[0]
+            yield from interruptions.lasting_failures(profile, call, **(point.selector if point.call == call else {}))
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    if history.trial.stage is not Stage.LASTING_FAILURE or not history.trial.sends_once or not profile.is_concurrent:
+        return None
+    effects = Effects.of(history)
+    failure = next((call for call in history.affected_calls if call.name == history.trial.call), None)
+    if failure is None or not traits_of(failure.protocol).is_database:
+        return None
+    if not (may_write(failure) or failure.kind is CallKind.COMMIT) or not effects.missing(profile):
+        return None
+    sent = [write for write in effects.stored if _may_be_effect(write) and profile.distinct_call(write)]
+    if not sent or _has_record(effects, profile, knowledge) or _compensates(history, failure, profile):
+        return None
+    for effect in sent:
+        follows_commit = effect.id > failure.id
+        if follows_commit:
+            is_proven = failure.kind is CallKind.COMMIT and _announces_success(effect, history.trial, knowledge)
+        else:
+            is_proven = history.has_failed and _creates(effect) and knowledge.needs(profile.name, effect)
+        if is_proven and _is_sure_effect(effect, profile):
+            evidence = EffectNotRecorded(effect.proxy, effect.name, follows_commit)
+            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+    return MAY_BE_HARMLESS
+
+
+def _may_be_effect(call: Call) -> bool:
+    if traits_of(call.protocol).is_database or not may_write(call):
+        return False
+    return call.protocol is not CallProtocol.REDIS or call.kind is CallKind.UNKNOWN or _is_message(call)
+
+
+def _is_message(call: Call) -> bool:
+    return call.name.lower() in _MESSAGE_CALLS
+
+
+def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
+    """Return whether a call does more than a PUT, whose object is harmless as long as nothing refers to it."""
+    return profile.writes and surely_writes(call, profile) and (_is_message(call) or not call.is_idempotent)
+
+
+def _creates(call: Call) -> bool:
+    has_created = call.status in (HTTPStatus.CREATED, HTTPStatus.ACCEPTED)
+    return has_created or bool(call.idempotency_key_digest) or _is_message(call) or call.protocol is CallProtocol.GRPC
+
+
+def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge) -> bool:
+    """Return whether the request may have stored something from which the effect can be completed or undone."""
+    writes = (*effects.stored, *(write for transaction in effects.unknown for write in transaction.writes))
+    records = [
+        write
+        for write in writes
+        if traits_of(write.protocol).is_database or (write.is_idempotent and knowledge.needs(profile.name, write))
+    ]
+    # What a reading request writes too, such as the time of the last visit, is no record of this one.
+    readers = [other for other in knowledge.working_profiles if not other.writes]
+    return any(not any(reader.distinct_call(record) for reader in readers) for record in records)
+
+
+def _compensates(history: History, failure: Call, profile: RequestProfile) -> bool:
+    """Return whether the request has tried a write after the failure that is neither usual nor a retry."""
+    writes = list(filter(may_write, history.calls))
+    surplus = count_calls(writes) - count_calls(profile.last_calls)
+    earlier_digests = {write.digest for write in writes if write.id < failure.id}
+    return any(
+        write.id > failure.id and call_key(write) in surplus and write.digest not in earlier_digests
+        for write in writes
+        if write.proxy != failure.proxy or not profile.distinct_call(write)
+    )
+
+
+def _announces_success(effect: Call, trial: Trial, knowledge: Knowledge) -> bool:
+    write_names = names_of(filter(may_write, knowledge.profiles[trial.request].last_calls))
+    return any(
+        past.trial.stage is Stage.LASTING_FAILURE
+        and past.trial.call in write_names
+        and effect.proxy not in past.reached_dependencies
+        for past in knowledge.past_trials(trial.request, trial.dependency)
+    )
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: EffectNotRecorded = finding.evidence
+    verb = "had already sent"
+    fix = (
+        "Commit a pending record before the call, or write the call to an outbox table in the same transaction. "
+        "Otherwise undo the call when the transaction fails."
+    )
+    if evidence.follows_commit:
+        verb = "still sent"
+        fix = "Make the call only once COMMIT has succeeded. Sequelize's `afterCommit` also runs when it has failed."
+    return Description(
+        title=f"Effect without a commit to {name}: {without_backticks(finding.cause)}",
+        text=f"When {finding.site.call} failed at {name}, {request} {verb} {evidence.call} to {evidence.dependency}. "
+        "It stored no record of that call, and did not undo it.",
+        fix=fix,
+    )
+
+
+CHECK = Check(
+    name="effect_without_commit",
+    summary="A charge, a mail or a job does not go out without a record in the database.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+    compares_trials=True,
+)

@@ -1,0 +1,121 @@
+"""The late write check: a write must not be sent after its request has reported that it failed.
+
+The client has moved on by then. It may have paid again, or stored a newer value that the late write overwrites.
+Cleaning up after a failure is correct, and so is completing work of which the request has stored a record.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import Call
+from raftchaos.records.record import Finite, Text
+from raftchaos.scan.cases import Gap, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effects import Effects
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import (
+    BACKGROUND_WORK_SECONDS,
+    NOT_A_WRITE,
+    surely_writes,
+)
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Stage
+from raftchaos.scan.report.libraries import client_advice
+from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+MAY_BE_FOLLOW_UP: Final = NotTested(
+    "may_be_follow_up",
+    "a write followed the failure of the request, which is right for a counter or a cleanup. Make sure that it is one",
+)
+
+
+class WrittenAfterFailure(Evidence, frozen=True, tag="written_after_failure"):
+    """A write for which the request normally waits was sent after its error response, and was accepted."""
+
+    call: Text
+    seconds_after_response: Finite
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    transactions = interruptions.transactions_at(profile, call) if may_write(call.example) else NOT_A_WRITE
+    if not isinstance(transactions, list):
+        yield transactions
+        return
+    yield from interruptions.at_each_statement(profile, call, transactions[:1])
+    yield faults.outage(profile, [call.dependency])
+    yield faults.lasting_failures(profile, call)[0]
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    if not history.trial.sends_once or not history.has_failed:
+        return None
+    stored = Effects.of(history).stored
+    late_writes = [
+        write
+        for write in stored
+        if write.started_at > history.responded_at
+        and write.proxy == history.trial.dependency
+        and profile.distinct_call(write)
+    ]
+    if not late_writes:
+        return None
+    has_record = any(
+        transaction.commit is not None and transaction.commit.started_at <= history.responded_at
+        for transaction in Effects.of(history).committed
+    )
+    for write in late_writes:
+        is_essential = profile.writes and surely_writes(write, profile) and knowledge.needs(profile.name, write)
+        if is_essential and not has_record and _is_original(write, history, profile):
+            evidence = WrittenAfterFailure(write.name, write.started_at - history.responded_at, history.outcome)
+            return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+    return MAY_BE_FOLLOW_UP
+
+
+def _is_original(write: Call, history: History, profile: RequestProfile) -> bool:
+    """Return whether a write is the one that the request wanted, rather than a record of the failure or an unlock."""
+    if any(call.digest == write.digest for call in history.affected_calls):
+        return True
+    # During an outage, the first attempt never leaves the client.
+    first_call = profile.calls_to(write.proxy)[0]
+    if history.trial.stage is Stage.OUTAGE and first_call.key == call_key(write):
+        return write.digest in first_call.stable_digests or not first_call.stable_digests
+    # A handler that keeps running after its deadline goes on with the same transaction.
+    return any(
+        write in transaction.writes and any(call.fault_ids for call in transaction.writes)
+        for transaction in Effects.of(history).committed
+    )
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: WrittenAfterFailure = finding.evidence
+    return Description(
+        title=f"Late write to {name}: {without_backticks(finding.cause)}",
+        text=f"{request} {describe_outcome(evidence.outcome)} while {name} was failing. After that response, the "
+        f"service still sent {evidence.call}, and {name} accepted it.",
+        fix=paragraph(
+            "When a request gives up, cancel its retries and the writes that it has queued.",
+            client_advice(dependency).late_write,
+        ),
+    )
+
+
+CHECK = Check(
+    name="late_write",
+    summary="A write is not sent after its request has failed.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_trials=True,
+)

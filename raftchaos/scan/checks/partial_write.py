@@ -1,0 +1,127 @@
+"""The partial write check: writes that normally share a transaction must all become permanent, or none of them.
+
+The normal transaction is the evidence that they belong together. Separate commits may or may not, so what a failed
+request leaves of those is only noted.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.records.record import Texts
+from raftchaos.report.text import format_names
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.effects import Effects, count_calls, left_behind, normal_transactions
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import (
+    BACKGROUND_WORK_SECONDS,
+    stored_writes,
+    surely_writes,
+)
+from raftchaos.scan.planning import interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+MAY_BE_INTENDED: Final = NotTested(
+    "may_be_intended",
+    "only some of the request's writes were stored, which may be intended. Check your data with `--verify`",
+)
+_SINGLE_WRITE: Final = NotApplicable("single_write", "the request makes only one write")
+
+
+class PartlyCommitted(Evidence, frozen=True, tag="partly_committed"):
+    """Some writes of a transaction became permanent without the others."""
+
+    stored: Texts
+    missing: Texts
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    transactions = interruptions.transactions_at(profile, call)
+    if not isinstance(transactions, list):
+        yield transactions
+    elif sum(map(may_write, profile.last_calls)) == 1:
+        yield _SINGLE_WRITE
+    else:
+        yield from interruptions.at_each_statement(profile, call, transactions)
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    if not history.trial.sends_once or not profile.is_concurrent or not history.affected_calls:
+        return None
+    interrupted = history.affected_calls[0]
+    effects = Effects.of(history)
+    groups = [
+        writes
+        for transaction in normal_transactions(profile)
+        if call_key(interrupted) in map(call_key, transaction.calls)
+        and len(writes := [write for write in stored_writes(transaction.calls) if surely_writes(write, profile)]) > 1
+    ]
+    if not groups:
+        return MAY_BE_INTENDED if left_behind(history, profile) else None
+
+    judgment = None
+    for writes in groups:
+        expected = count_calls(writes)
+        stored_elsewhere = count_calls(stored_writes(profile.last_calls)) - expected
+        stored = (count_calls(effects.stored) - stored_elsewhere) & expected
+        missing = effects.missing(profile) & expected
+        if not stored or not missing:
+            continue
+        if not (_resumes_in_the_middle(history, effects, profile) or _commits_after_failing(history, effects)):
+            judgment = MAY_BE_INTENDED
+            continue
+        evidence = PartlyCommitted(
+            tuple(name for _, name in stored), tuple(name for _, name in missing), history.outcome
+        )
+        return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
+    return judgment
+
+
+def _resumes_in_the_middle(history: History, effects: Effects, profile: RequestProfile) -> bool:
+    """Return whether the writes before the fault were lost, and the request went on as if they were not."""
+    interrupted = history.affected_calls[0]
+    lost = [write for each in effects.failed if interrupted in each.calls for write in each.writes]
+    if not count_calls(write for write in lost if write.id < interrupted.id) & effects.missing(profile):
+        return False
+    later_writes = [write for write in effects.stored if write.id > interrupted.id and write.proxy == interrupted.proxy]
+    # A request that fails may record that in the same table. Such a write has other content.
+    return any(history.outcome.is_good or write.digest == interrupted.digest for write in later_writes)
+
+
+def _commits_after_failing(history: History, effects: Effects) -> bool:
+    """Return whether a failed request has committed right after a rejected statement, as in a `finally` block."""
+    interrupted = history.affected_calls[0]
+    return history.has_failed and any(each.calls[-2:-1] == [interrupted] for each in effects.committed)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: PartlyCommitted = finding.evidence
+    missing = [f"another {write}" if write in evidence.stored else write for write in evidence.missing]
+    return Description(
+        title=f"Partial write to {name}: {without_backticks(finding.cause)}",
+        text=f"When {finding.site.call} failed, {request} stored {format_names(evidence.stored)} without "
+        f"{format_names(missing)}, and {describe_outcome(evidence.outcome)}. They normally share a transaction.",
+        fix="After an error, roll back, and retry the whole transaction or nothing. Keep your database library from "
+        "reconnecting within a transaction: in DBUtils, call `begin()` first.",
+    )
+
+
+CHECK = Check(
+    name="partial_write",
+    summary="The writes of a transaction all become permanent, or none of them does.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+)

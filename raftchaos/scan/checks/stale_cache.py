@@ -1,0 +1,103 @@
+"""The stale cache check: once a write has been confirmed, responses must show it, even if its invalidation failed.
+
+The evidence is in the responses: a value that changes with every normal write stays the same after this one. An error
+response, a later invalidation and an entry that expires in time are all correct.
+"""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.records.record import Finite, Texts
+from raftchaos.report.text import format_duration, format_names
+from raftchaos.scan.cases import Gap, NotApplicable, NotTested
+from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.planning import faults, interruptions
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.protocols import traits_of
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+
+NOT_VISIBLE: Final = NotTested(
+    "not_visible",
+    "no response shows this write. If it updates a cache, add a request that reads it, and write a `${unique}` value",
+)
+_MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache")
+_NO_INVALIDATION: Final = NotApplicable("no_invalidation", "the call replaces no Redis entry for a writing request")
+
+
+class OldValueServed(Evidence, frozen=True, tag="old_value_served"):
+    """After a confirmed write, other requests kept returning what they had returned before it."""
+
+    readers: Texts
+    waited_seconds: Finite
+    outcome: Outcome
+
+
+def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
+    if not profile.writes or not may_write(call.example):
+        yield _NO_INVALIDATION
+    elif call.protocol is not CallProtocol.REDIS:
+        yield traits_of(call.protocol).unreadable or _NO_INVALIDATION
+    elif not call.example.is_idempotent:
+        yield _MAY_BE_COUNTER if call.kind is CallKind.UNKNOWN else _NO_INVALIDATION
+    elif not profile.is_concurrent:
+        yield Gap.NOT_CONCURRENT
+    elif not call.is_regular:
+        yield Gap.COLD_CALL
+    else:
+        readers = interruptions.readers_of(call.dependency, knowledge)
+        for failure in faults.lasting_failures(profile, call):
+            past = knowledge.past.get(failure.key)
+            if past is None or not past.outcome.is_good:  # Only a failure that is ignored needs a closer look.
+                yield failure
+            elif readers:
+                yield interruptions.read_back(failure, readers)
+            else:
+                yield NOT_VISIBLE
+
+
+def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    if not history.has_response:
+        return Gap.NO_OUTCOME
+    if history.trial.procedure is not Procedure.READ_BACK or not history.outcome.is_good:
+        return None
+    if history.outcome.status == HTTPStatus.ACCEPTED or history.wrong_responses == ():
+        return None
+    if history.wrong_responses is None:
+        return NOT_VISIBLE
+    readers = tuple(response.request for response in history.wrong_responses)
+    evidence = OldValueServed(readers, knowledge.settings.recovery_seconds, history.outcome)
+    return Weakness(Severity.MEDIUM, evidence, profile.name)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    request = request_label(finding.site.request)
+    name = without_backticks(dependency.name)
+    evidence: OldValueServed = finding.evidence
+    readers = format_names([request_label(reader) for reader in evidence.readers])
+    return Description(
+        title=f"Stale cache in {name}: {without_backticks(finding.cause)}",
+        text=f"When {finding.site.call} failed, {request} {describe_outcome(evidence.outcome)}, but {readers} still "
+        f"returned the old value {format_duration(evidence.waited_seconds)} after {name} was back.",
+        fix="Let the request fail if the entry cannot be updated, or let entries expire soon. Keyv and cache-manager "
+        "hide such errors unless Keyv and its adapter have `throwOnErrors`.",
+    )
+
+
+CHECK = Check(
+    name="stale_cache",
+    summary="A failed invalidation does not leave responses out of date.",
+    plan=plan,
+    judge=judge,
+    describe=describe,
+    compares_requests=True,
+)

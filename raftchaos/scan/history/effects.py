@@ -1,0 +1,109 @@
+"""What a request has made permanent in a trial, compared with a normal run.
+
+A client cannot know what became of a commit that got no reply. The scan often can, because it has chosen the fault.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from raftchaos.model.calls import CONNECT_CALL, Call, CallOutcome
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import Transaction, split_transactions
+from raftchaos.scan.history.writes import stored_writes, surely_writes
+from raftchaos.scan.planning.learning import CallKey, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Trial
+from raftchaos.scan.protocols import traits_of
+
+
+class _Result(Enum):
+    COMMITTED = auto()
+    FAILED = auto()
+    UNKNOWN = auto()
+
+
+@dataclass(frozen=True)
+class Effects:
+    """The writing transactions of one send, by their results."""
+
+    committed: tuple[Transaction, ...]
+    failed: tuple[Transaction, ...]
+    unknown: tuple[Transaction, ...]
+
+    @classmethod
+    def of(cls, history: History) -> Effects:
+        """Return the effects of a trial's request."""
+        own_ids = {call.id for call in history.calls}
+        by_result: dict[_Result, list[Transaction]] = {result: [] for result in _Result}
+        for transaction in split_transactions(history.trace or history.calls):
+            if any(write.id in own_ids for write in transaction.attempted_writes):
+                by_result[_result(transaction, history.trial)].append(transaction)
+        return cls(*map(tuple, by_result.values()))
+
+    @property
+    def stored(self) -> list[Call]:
+        """The writes that are permanent, and that changed something."""
+        return [write for transaction in self.committed for write in transaction.writes if write.rows_changed != 0]
+
+    def missing(self, profile: RequestProfile) -> Counter[CallKey]:
+        """Count the writes of a normal run that were certainly not committed."""
+        writes = (write for transaction in (*self.committed, *self.unknown) for write in transaction.writes)
+        return count_calls(stored_writes(profile.last_calls)) - count_calls(writes)
+
+
+def _result(transaction: Transaction, trial: Trial) -> _Result:
+    commit = transaction.commit
+    if commit is None or transaction.is_aborted or commit.outcome is CallOutcome.ERROR:
+        return _Result.FAILED
+    if commit.outcome is CallOutcome.ANSWERED:
+        return _Result.COMMITTED
+    # A fault also cuts off the calls that are pipelined with the one that it has selected.
+    if commit.fault_ids and call_key(commit) == (trial.dependency, trial.call):
+        if trial.has_fault("lose_reply", "blackhole"):
+            return _Result.COMMITTED
+        if trial.has_fault("reset_peer"):
+            return _Result.FAILED
+    return _Result.UNKNOWN
+
+
+def count_calls(calls: Iterable[Call]) -> Counter[CallKey]:
+    """Count calls by their dependencies and names."""
+    return Counter(map(call_key, calls))
+
+
+def names_of(calls: Iterable[Call]) -> tuple[str, ...]:
+    """Return the distinct names of some calls, in order."""
+    return tuple(dict.fromkeys(call.name for call in calls))
+
+
+def normal_transactions(profile: RequestProfile) -> list[Transaction]:
+    """Return the transactions in which a request writes when no fault is active."""
+    return [each for each in split_transactions(profile.last_calls) if each.commit is not None and each.writes]
+
+
+def left_behind(history: History, profile: RequestProfile) -> list[Call]:
+    """Return what a failed request has stored, if that is only a part of its usual writes."""
+    if not profile.writes or not history.has_failed or not history.trial.sends_once:
+        return []
+    effects = Effects.of(history)
+    if not effects.missing(profile):
+        return []
+    return [write for write in effects.stored if surely_writes(write, profile)]
+
+
+def has_abandoned_transaction(history: History) -> bool:
+    """Return whether the request has left an SQL transaction open on a connection that may be waiting in a pool."""
+    own_ids = {call.id for call in history.calls}
+    calls = (*history.trace, *history.later_calls)
+    for transaction in split_transactions(calls):
+        last = transaction.calls[-1]
+        if not transaction.is_open or not transaction.attempted_writes or not traits_of(last.protocol).is_sql:
+            continue
+        is_closed = last.outcome in (CallOutcome.CLIENT_CLOSED, CallOutcome.CONNECTION_LOST)
+        is_replaced = any(call.id > last.id and call_key(call) == (last.proxy, CONNECT_CALL) for call in calls)
+        if last.id in own_ids and not is_closed and not is_replaced:
+            return True
+    return False

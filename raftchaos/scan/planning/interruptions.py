@@ -1,0 +1,122 @@
+"""The trials that interrupt the writes of a request. The checks for damaged data share them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.calls import Call, CallKind, CallProtocol
+from raftchaos.scan.cases import Exemption, Gap
+from raftchaos.scan.history.effects import normal_transactions
+from raftchaos.scan.history.outcomes import OutcomeKind
+from raftchaos.scan.history.transactions import Transaction, may_write
+from raftchaos.scan.history.writes import commit_points
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import CallKey, DistinctCall, RequestProfile, call_key
+from raftchaos.scan.planning.trials import Procedure, Stage, Trial
+from raftchaos.scan.protocols import FaultTemplate, traits_of
+
+_MAX_STATEMENTS_PER_NAME: Final = 5
+"""More statements of one name usually come from a loop, whose middle is like its beginning."""
+
+
+def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transaction] | Exemption:
+    """Return the writing transactions that a failure of a call interrupts, or the reason why none can be tried."""
+    transactions = [each for each in normal_transactions(profile) if _statements(each, call)]
+    points = commit_points(profile, call)
+    if not isinstance(points, list) and (may_write(call.example) or not transactions):
+        return points
+    return transactions if profile.is_concurrent else Gap.NOT_CONCURRENT
+
+
+def at_each_statement(
+    profile: RequestProfile, call: DistinctCall, transactions: list[Transaction]
+) -> Iterator[Trial | Gap]:
+    """Yield the trials in which one statement with the name of a call gets a reset, an error, or loses its reply."""
+    statements = [statement for transaction in transactions for statement in _statements(transaction, call)]
+    if len(statements) > _MAX_STATEMENTS_PER_NAME:
+        del statements[_MAX_STATEMENTS_PER_NAME - 1 : -1]
+        yield Gap.TOO_MANY_CALLS
+    for statement in statements:
+        selector = _selector(profile, statement)
+        yield faults.single_failure(profile, call, "reset_peer", {}, **selector)
+        if error := _statement_error(call):
+            yield faults.single_failure(profile, call, error.type, error.parameters, **selector)
+        if statement.kind is not CallKind.READ:  # For a read, neither side can tell this from a reset.
+            yield faults.single_failure(profile, call, "lose_reply", {}, **selector)
+
+
+def lasting_failures(profile: RequestProfile, call: DistinctCall, **selector: str) -> list[Trial]:
+    """Return the trials in which a write or a COMMIT never succeeds."""
+    trials = faults.lasting_failures(profile, call, **selector)
+    if call.kind is CallKind.COMMIT and (error := _statement_error(call)):
+        trials.append(replace(trials[0], faults=(faults.fault_at(call, error.type, error.parameters, **selector),)))
+    return trials
+
+
+def late_reply(profile: RequestProfile, statement: Call) -> Trial:
+    """Return the trial in which the reply to a statement arrives well after its client has given up."""
+    call = profile.all_calls[call_key(statement)]
+    trial = faults.single_failure(profile, call, "blackhole", {}, **_selector(profile, statement))
+    return replace(trial, stage=Stage.SLOW, procedure=Procedure.REPLY_LATE)
+
+
+def readers_of(dependency: str, knowledge: Knowledge) -> tuple[str, ...]:
+    """Return the names of the reading requests that call a dependency."""
+    return tuple(other.name for other in knowledge.working_profiles if not other.writes and other.calls_to(dependency))
+
+
+def read_back(failure: Trial, readers: tuple[str, ...]) -> Trial:
+    """Return the trial in which other requests show what a failed write has changed."""
+    return replace(failure, stage=Stage.SLOW, procedure=Procedure.READ_BACK, bystanders=readers)
+
+
+def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowledge) -> list[Trial]:
+    """Return the trials at a call that are planned only once the request has survived a simpler one."""
+    statements = [call for call in profile.last_calls if call_key(call) == key]
+    if not statements:
+        return []
+    readers = readers_of(statements[0].proxy, knowledge)
+    failures = faults.lasting_failures(profile, profile.all_calls[key])
+    return [late_reply(profile, statements[0]), *(read_back(failure, readers) for failure in failures)]
+
+
+def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:
+    """Return whether a reply is meant to be late, but earlier requests have waited for the dependency without limit."""
+    if trial.procedure is not Procedure.REPLY_LATE:
+        return False
+    held = [
+        past
+        for past in knowledge.past.values()
+        if past.trial.procedure in (Procedure.HOLD, Procedure.REPLY_LATE) and past.trial.dependency == trial.dependency
+    ]
+    similar = [past for past in held if past.trial.site == trial.site] or held
+    return any(past.outcome.kind is OutcomeKind.NO_RESPONSE for past in similar)
+
+
+def _statements(transaction: Transaction, call: DistinctCall) -> list[Call]:
+    """Return the statements with the name of a call, from the first at which there is something to lose."""
+    first = transaction.calls[0] if transaction.is_guarded else transaction.writes[0]
+    if call.kind is CallKind.CONTROL:
+        return []
+    return [each for each in transaction.calls if each.id >= first.id and call_key(each) == call.key]
+
+
+def _statement_error(call: DistinctCall) -> FaultTemplate | None:
+    traits = traits_of(call.protocol)
+    if call.protocol is CallProtocol.REDIS:
+        return None if call.kind is CallKind.BEGIN else traits.error_reply
+    return traits.error_reply if traits.is_database else None
+
+
+def _selector(profile: RequestProfile, statement: Call) -> dict[str, int | str]:
+    selector: dict[str, int | str] = {}
+    namesakes = [call for call in profile.last_calls if call_key(call) == call_key(statement)]
+    if statement.kind is CallKind.COMMIT and statement.previous_name:
+        selector["after"] = statement.previous_name
+        namesakes = [call for call in namesakes if call.previous_name == statement.previous_name]
+    if position := namesakes.index(statement):
+        selector["number"] = position + 1
+    return selector

@@ -1,0 +1,74 @@
+"""The steps that bring out what a failed request does later: to its queued writes, and to its open transaction."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from raftchaos.model.calls import CallKind, CallOutcome
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.history.effects import has_abandoned_transaction
+from raftchaos.scan.history.requests import History, Response
+from raftchaos.scan.history.transactions import may_write
+from raftchaos.scan.history.writes import BACKGROUND_WORK_SECONDS, stored_writes
+from raftchaos.scan.planning.faults import CONCURRENT_REQUESTS
+from raftchaos.scan.planning.learning import RequestProfile
+from raftchaos.scan.planning.trials import Procedure, Stage, Trial
+from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer, now
+
+_LATE_REPLY_FACTOR: Final = 1.25
+"""The further wait as a multiple of the request's. It outlasts a ROLLBACK that the request has not awaited."""
+_MIN_WATCH_SECONDS: Final = 0.2
+_BACKOFF_FACTOR: Final = 2.0
+"""The next attempt of an exponential backoff comes within this multiple of the time that it has taken so far."""
+
+
+async def outlast_client(tracer: Tracer, faults: Sequence[TrialFault], response: Response) -> None:
+    """Keep a reply back after its request has ended, unless the client closes the connection."""
+
+    def is_closed() -> bool:
+        held_calls = (call for fault in faults for call in tracer.calls_affected_by(fault))
+        return all(call.outcome is not CallOutcome.PENDING for call in held_calls)
+
+    await tracer.wait_until(is_closed, _LATE_REPLY_FACTOR * response.seconds)
+
+
+async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestProfile, response: Response) -> None:
+    """Send nothing for a while after the faults, if the service may still have a write of the failed request."""
+    if trial.procedure is Procedure.REPLY_LATE:
+        await tracer.watch(_MIN_WATCH_SECONDS + profile.seconds)
+        return
+    calls = [call.example for call in profile.calls_to(trial.dependency) if trial.call in ("", call.name)]
+    has_blocked_write = any(may_write(call) or call.kind is CallKind.COMMIT for call in calls)
+    is_lasting_reset = trial.stage in (Stage.OUTAGE, Stage.LASTING_FAILURE) and trial.has_fault("reset_peer")
+    if response.outcome.is_good or not (profile.writes and has_blocked_write and is_lasting_reset):
+        return
+    reverted_at = now()
+    seconds = _MIN_WATCH_SECONDS + _BACKOFF_FACTOR * max(0.0, response.seconds - profile.seconds)
+    await tracer.wait_until(
+        lambda: any(map(profile.distinct_call, stored_writes(tracer.calls_since(reverted_at)))),
+        min(seconds, BACKGROUND_WORK_SECONDS),
+    )
+
+
+async def with_later_calls(history: History, tracer: Tracer, request: ScanRequest, timeout: float) -> History:
+    """Return a history with the calls of the sends that have followed it.
+
+    A pool may hand out its connections in turn, so the request is sent until it meets an abandoned transaction.
+    """
+    if not history.trace or not request.is_concurrent:
+        return history
+    known_ids = {call.id for call in history.trace}
+    for _ in range(CONCURRENT_REQUESTS):
+        later_calls = tuple(call for call in tracer.calls_since(history.sent_at) if call.id not in known_ids)
+        history = replace(history, later_calls=later_calls)
+        if not history.recovery.is_complete or not has_abandoned_transaction(history):
+            break
+        async with Sends(tracer) as sends:
+            await sends.wait([sends.start(request, timeout)], math.inf)
+        await tracer.refresh()
+    return history
