@@ -1,0 +1,72 @@
+"""Scan small services on real libraries that damage data, replay their findings, and scan their repaired versions."""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from raftchaos.scan.results import ScanResult
+from tests.support.services.data_services.catalog import DATA_CHECKS, SERVICES, DataService, data_dependencies
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+
+def _check_service(folder: Path, service: DataService, runs: int, options: list[str]) -> str:
+    """Assert that only the weak version has findings, and return a summary of its last scan."""
+    with data_dependencies(folder) as ports, running_peer(folder) as peer:
+
+        def scan(*replay: str, repaired: bool) -> ScanResult:
+            return run_scan(peer, *options, *replay, *service.scan_arguments(ports, repaired=repaired))
+
+        for run in range(runs):
+            result = scan(repaired=True)
+            assert not result.findings, f"false: {[finding.description for finding in result.findings]}"
+            if service.check is None:
+                continue
+            result = scan(repaired=False)
+            finding = next((finding for finding in result.findings if finding.check == service.check), None)
+            assert finding is not None, f"missed: {service.check}"
+            if run == 0:
+                assert scan(f"--replay={finding.replay}", repaired=False).has_replayed_finding, "not replayed"
+                fixed = scan(f"--replay={finding.replay}", repaired=True)
+                assert fixed.is_complete, f"the replay does not decide the repaired version: {fixed.stopped_by}"
+                assert not fixed.findings, "the replay fails in the repaired version"
+    checks = ", ".join(finding.check for finding in result.findings) or "no finding"
+    return f"{checks}; {result.trials} trials, {result.duration_seconds:.0f} s"
+
+
+def main() -> int:
+    """Return the exit code, which is 1 if a scan missed a weakness, reported a false one, or did not complete."""
+    parser = argparse.ArgumentParser(prog="python -m tests.applications.data_scans", description=__doc__)
+    parser.add_argument("names", nargs="*", help="the services to scan; default: all")
+    parser.add_argument("--runs", type=int, default=1, help="how often each version is scanned")
+    parser.add_argument("--jobs", type=int, default=3, help="how many scans run side by side")
+    parser.add_argument("--data-checks", action="store_true", help="run only the checks for damaged data")
+    arguments = parser.parse_args()
+    by_name = {service.name: service for service in SERVICES}
+    if unknown := set(arguments.names) - by_name.keys():
+        parser.error(f"found {', '.join(unknown)}, expected some of {', '.join(by_name)}")
+    options = [f"--check={name}" for name in DATA_CHECKS if arguments.data_checks]
+
+    def is_right(name: str) -> bool:
+        folder = Path(tempfile.mkdtemp(prefix="raftchaos-data-"))
+        try:
+            summary = _check_service(folder, by_name[name], arguments.runs, options)
+        except AssertionError as error:
+            print(f"WRONG  {name}: {error}\n    The logs are in {folder}.", flush=True)
+            return False
+        print(f"right  {name}: {summary}", flush=True)
+        shutil.rmtree(folder)
+        return True
+
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        results = list(pool.map(is_right, arguments.names or by_name))
+    print(f"{sum(results)} of {len(results)} right")
+    return int(not all(results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
