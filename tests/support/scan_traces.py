@@ -8,9 +8,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol
+from raftchaos.scan.check import Check, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.history.requests import History
+from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import Background, RequestProfile, RequestTraits, Sample, learn_profile
+from raftchaos.scan.planning.trials import Stage
 from raftchaos.scan.settings import ScanSettings
 
 CALL_SECONDS = 0.001
@@ -23,6 +27,10 @@ _KINDS = {
     **dict.fromkeys(("SELECT", "GET"), CallKind.READ),
     **dict.fromkeys(("INSERT", "UPDATE", "POST", "SET", "HSET", "INCR", "LPUSH"), CallKind.WRITE),
     **dict.fromkeys(("EVAL", "CALL", "exchange"), CallKind.UNKNOWN),
+    **dict.fromkeys(("WATCH", "SAVEPOINT"), CallKind.CONTROL),
+    "MULTI": CallKind.BEGIN,
+    "EXEC": CallKind.COMMIT,
+    "ROLLBACK": CallKind.ROLLBACK,
     "BEGIN": CallKind.BEGIN,
     "COMMIT": CallKind.COMMIT,
     "connect": CallKind.CONNECT,
@@ -81,3 +89,39 @@ def profile(name: str, calls: Sequence[Call], status: int = 200) -> RequestProfi
 
 def knowledge_of(*profiles: RequestProfile) -> Knowledge:
     return Knowledge(ScanSettings(), profiles={each.name: each for each in profiles})
+
+
+def sql_transaction(*statements: str | Call, connection: int = 1) -> list[Call]:
+    """Return BEGIN and the statements that follow it. A name stands for a successful call to PostgreSQL."""
+    calls = [call("postgresql", each) if isinstance(each, str) else each for each in ("BEGIN", *statements)]
+    return [
+        replace(each, connection=connection, in_transaction=each.proxy == "postgresql" and each.name != "BEGIN")
+        for each in calls
+    ]
+
+
+def interrupted(
+    request: RequestProfile,
+    calls: Sequence[Call],
+    outcome: Outcome,
+    *,
+    fault: str = "reset_peer",
+    after_response: Sequence[Call] = (),
+    later: Sequence[Call] = (),
+) -> History:
+    """Return the history of a trial whose fault has selected the first affected one of these calls."""
+    sequence = in_sequence([*calls, *after_response, *later])
+    trace = sequence[: len(calls) + len(after_response)]
+    selected = next(request.all_calls[each.proxy, each.name] for each in trace if each.fault_ids)
+    trial = faults.trial_at(request, selected, faults.fault_at(selected, fault, {}), Stage.LASTING_FAILURE)
+    seconds = trace[len(calls) - 1].started_at + CALL_SECONDS
+    return History(trial, outcome, seconds, True, trace, trace=trace, later_calls=sequence[len(trace) :])
+
+
+def judged(check: Check, request: RequestProfile, *histories: History) -> object:
+    """Return the evidence or the other judgment of the last history, in a scan that has seen all of them."""
+    knowledge = knowledge_of(request)
+    for history in histories:
+        knowledge.remember(history)
+    judgment = check.judge(histories[-1], request, knowledge)
+    return judgment.evidence if isinstance(judgment, Weakness) else judgment
