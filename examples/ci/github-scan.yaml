@@ -1,5 +1,5 @@
 # Copy to .github/workflows/scan.yaml. The check fails if the scan finds a weakness.
-# The service here is the shop of the demo, which has two. Replace the two commands that start it with yours.
+# The service here is the shop of the demo, which has three. Replace the two commands that start it with yours.
 name: scan
 on: pull_request
 permissions:

@@ -15,7 +15,7 @@ from raftchaos.scan.workflow import Scan
 from raftchaos.scan.workloads.http.sources import parse_url_options
 from raftchaos.subprocesses.ports import free_port
 
-PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write"})
+PLANTED_WEAKNESSES: Final = frozenset({"timeout", "duplicate_write", "late_write"})
 """The checks that the orders service fails."""
 _TIMEOUT_SECONDS: Final = 3.0
 """How long a request may wait for the payments service. The usual 10 s would only make the demo longer."""

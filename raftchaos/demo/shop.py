@@ -3,7 +3,7 @@
 The shop has three services, and the first command-line argument (the *role*) selects which one a process runs. The
 `front` service serves `/checkout`. It calls the `payments` service over HTTP with a timeout, and retries once, using
 the next address given in `--payments`. The payments service looks up prices in a SQLite database. The `orders`
-service serves `POST /orders`, and has two common weaknesses for a scan to find.
+service serves `POST /orders`, and has three common weaknesses for a scan to find.
 
     python -m raftchaos.demo.shop payments --port 9001 --database shop.sqlite
     python -m raftchaos.demo.shop front --port 9000 --payments 127.0.0.1:9101,127.0.0.1:9102
@@ -37,6 +37,7 @@ from raftchaos.system.files import write_atomically
 ITEM_COUNT = 500
 PAYMENT_ATTEMPTS = 2  # The first attempt and one retry.
 PAYMENTS_TIMEOUT_SECONDS = 1.0
+RETRY_PAUSE_SECONDS = 0.3
 SESSION = web.AppKey("session", ClientSession)
 DATABASE = web.AppKey("database", sqlite3.Connection)
 
@@ -119,17 +120,31 @@ def front_app(payments: Sequence[str], *, charge_later: bool = False) -> web.App
 def orders_app(payments: str) -> web.Application:
     """Return the orders service, whose `POST /orders` charges the customer at the payments service with this address.
 
-    It is careless on purpose. It sets no timeout, and it repeats a failed charge without an idempotency key.
+    It is careless on purpose. It sets no timeout, and it repeats a failed charge without an idempotency key. When it
+    gives up, it makes one more attempt in the background, so a customer pays for an order that has failed.
     """
+    background_charges: set[asyncio.Task[object]] = set()
+
+    async def charge(delay_seconds: float) -> int | None:
+        """Return the status of one attempt, or None if its connection broke."""
+        await asyncio.sleep(delay_seconds)
+        with contextlib.suppress(ClientError):
+            async with (
+                http_session(timeout=ClientTimeout(total=None)) as session,
+                session.post(f"{HTTP_PREFIX}{payments}/charges", json={"item": 7}) as response,
+            ):
+                await response.read()
+                return response.status
+        return None
 
     async def place_order(_: web.Request) -> web.Response:
-        async with http_session(timeout=ClientTimeout(total=None)) as session:
-            for _attempt in range(PAYMENT_ATTEMPTS):
-                with contextlib.suppress(ClientError):
-                    async with session.post(f"{HTTP_PREFIX}{payments}/charges", json={"item": 7}) as response:
-                        if response.status == 200:
-                            return web.json_response({"paid": await response.json()}, status=201)
-                        break
+        status = await charge(0.0) or await charge(RETRY_PAUSE_SECONDS)
+        if status == 200:
+            return web.json_response({"item": 7, "paid": True}, status=201)
+        if status is None:
+            last_attempt = asyncio.create_task(charge(RETRY_PAUSE_SECONDS))
+            background_charges.add(last_attempt)
+            last_attempt.add_done_callback(background_charges.discard)
         return web.json_response({"error": "payments did not work"}, status=503)
 
     app = web.Application()
