@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # Tests already run in parallel, so extra threads for linear algebra would not help.
 export OPENBLAS_NUM_THREADS := 1
 
-.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
+.PHONY: demo docs test coverage test-simulations test-documents test-wheel test-system test-system-parallel test-system-timing applications applications-scan verdicts scans data-scans job-queues test-pods test-vm simulate truths soak torture mutants lint format bench release lock clean help pages demo-svg console console-png
 
 help:
 	@echo "make demo         run the demo: a shop fails an experiment, is repaired, and passes although the leader is killed (a minute)"
@@ -32,6 +32,7 @@ help:
 	@echo "make applications-scan scan the same applications: WORDS=gitea (about eight minutes)"
 	@echo "make verdicts     check verdicts against real services with known behavior (as root)"
 	@echo "make scans        scan three sample shops with planted weaknesses, replay the findings, and scan their repaired versions ten times each"
+	@echo "make data-scans   scan services on real libraries that damage data, and their repaired versions: WORDS=pony RUNS=5"
 	@echo "make job-queues   scan the workers of examples/workers, and check the table of their guide: WORDS=celery JOBS=4"
 	@echo "make test-pods    test the image in a real Kubernetes cluster, from installation to removal (as root; eight minutes on an idle machine)"
 	@echo "make test-vm      test the faults that need netem, cgroup v2 and systemd in a virtual machine (under 10 minutes)"
@@ -120,6 +121,10 @@ applications-scan: $(READY)
 scans: $(READY)
 	$(BIN)/python -m tests.system.scan weak --jobs $(or $(JOBS),3)
 	$(BIN)/python -m tests.system.scan repaired --times 10 --jobs $(or $(JOBS),3)
+
+# tests/support/services/data_services describes the services.
+data-scans: $(READY)
+	$(BIN)/python -m tests.applications.data_scans --runs $(or $(RUNS),1) --jobs $(or $(JOBS),3) $(WORDS)
 
 # docs/how-to/job-queues.md has the results. The first run installs the queues into build/applications/cache.
 job-queues: $(READY)

@@ -102,7 +102,7 @@ class DependencyMatrix(ApiObject, frozen=True):
     dependencies: tuple[str, ...]
     rows: tuple[MatrixRow, ...]
     notes: tuple[str, ...]
-    """Sentences about the optional dependencies that a request cannot lose at the same time."""
+    """Sentences about the dependencies that a request cannot lose together, and what it leaves behind if it fails."""
     legend: str
 
 

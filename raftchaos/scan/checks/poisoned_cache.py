@@ -1,6 +1,7 @@
 """The poisoned cache check: the result of a failed call must not be cached for longer than the time to recover.
 
-The cache is proven to be the cause if responses are right again as soon as the entry has been refilled.
+Redis is proven to be the cause if responses are right again as soon as the entry has been refilled. For a cache in
+memory, the proof is that the call is not made again while responses lack content.
 """
 
 from __future__ import annotations
@@ -9,7 +10,8 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import CallKind, CallProtocol
+from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
+from raftchaos.model.scan.trials import TrialFault
 from raftchaos.records.record import Finite
 from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
@@ -19,19 +21,18 @@ from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Procedure, Stage
 from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 
-NOT_COMPARABLE: Final = NotTested(
-    "not_comparable", "the responses have no stable content, or stayed wrong even when the cache was refilled"
-)
-_FILLS_NO_CACHE: Final = NotApplicable("fills_no_cache", "the call is not made in place of a read from Redis")
+_NAME: Final = "poisoned_cache"
+NOT_COMPARABLE: Final = NotTested("not_comparable", "the later responses do not show whether the failure was cached")
+_FILLS_NO_CACHE: Final = NotApplicable("fills_no_cache", "the call does not stand in for a cached value")
 
 
 class FailureCached(Evidence, frozen=True, tag="failure_cached"):
-    """Responses stayed wrong after the fault, until the cache was refilled."""
+    """Responses stayed wrong after the fault, because of a cache."""
 
     waited_seconds: Finite
     outcome: Outcome
@@ -41,21 +42,29 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     lookups = [
         other
         for other in profile.calls
-        if other.protocol is CallProtocol.REDIS and other.kind is CallKind.READ and other.dependency != call.dependency
+        if other.protocol is CallProtocol.REDIS
+        and other.kind is CallKind.READ
+        and other.dependency == call.fallback_for
     ]
-    if call.is_regular or not lookups or not (call.kind is CallKind.READ or may_write(call.example)):
+    if call.is_regular or not (call.kind is CallKind.READ or may_write(call.example)):
         yield _FILLS_NO_CACHE
     elif not profile.is_concurrent:
         yield Gap.NOT_CONCURRENT
-    elif call.occurrence is not Occurrence.AS_FALLBACK:
+    elif call.occurrence is Occurrence.AFTER_START:
+        yield from faults.lasting_failures(profile, call)
+    elif call.occurrence is not Occurrence.AS_FALLBACK or not lookups:
         yield Gap.COLD_CALL
     else:
-        misses = tuple(faults.fault_at(lookup, "redis_error", {"error": "busy"}) for lookup in lookups)
+        miss = TrialFault("redis_error", call.fallback_for, "redis_error", {"error": "miss"})
         for failure in faults.lasting_failures(profile, call):
-            yield replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, context=misses, needs_outcome=True)
+            refill = replace(failure, stage=Stage.SLOW, procedure=Procedure.REFILL, context=(miss,))
+            yield replace(refill, needs_outcome=True, only_for=_NAME)
 
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
+    call = profile.all_calls.get((history.trial.dependency, history.trial.call))
+    if call is not None and call.occurrence is Occurrence.AFTER_START:
+        return _judge_first_send(history, profile, call, knowledge)
     if history.trial.procedure is not Procedure.REFILL:
         return None
     if history.wrong_responses is None:
@@ -66,6 +75,19 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     return Weakness(Severity.HIGH, evidence, profile.name)
 
 
+def _judge_first_send(history: History, profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Judgment:
+    """Judge a cache in the service's memory. A value that has merely changed may be due to the restart."""
+    later_calls = (*history.calls, *history.later_calls)
+    if any(call_key(other) == call.key and other.outcome is CallOutcome.ANSWERED for other in later_calls):
+        return None
+    if not history.recovery.is_complete:
+        return NOT_COMPARABLE
+    if profile.content.missing_from(history.recovery.content):
+        seconds = knowledge.settings.recovery_seconds
+        return Weakness(Severity.HIGH, FailureCached(seconds, profile.outcome), profile.name, grace_seconds=seconds)
+    return NOT_COMPARABLE if profile.content.changed_in(history.recovery.content) else None
+
+
 def describe(finding: Finding, dependency: Dependency) -> Description:
     request = request_label(finding.site.request)
     name = without_backticks(dependency.name)
@@ -74,13 +96,13 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     return Description(
         title=f"Poisoned cache when {name} fails: {without_backticks(finding.cause)}",
         text=f"When {finding.site.call} failed during a cache miss, {request} still {result} "
-        f"{format_duration(evidence.waited_seconds)} after {name} was back. Refilling the cache ended that.",
+        f"{format_duration(evidence.waited_seconds)} after {name} was back.",
         fix="Write to the cache only after the call has succeeded.",
     )
 
 
 CHECK = Check(
-    name="poisoned_cache",
+    name=_NAME,
     summary="The result of a failed call does not stay in a cache.",
     plan=plan,
     judge=judge,

@@ -13,7 +13,7 @@ from raftchaos.report.text import count_of, format_duration, format_latency, for
 from raftchaos.scan.cases import Case, Gap
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.report.wording import describe_outcome, request_label, site_label, without_backticks
-from raftchaos.scan.results import DependencyNeed, ScannedRequest, ScanResult
+from raftchaos.scan.results import DependencyNeed, Leftover, ScannedRequest, ScanResult
 
 _NEED_LABELS: Final = {
     Need.REQUIRED: "required",
@@ -92,7 +92,17 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
         for request in result.requests
         for combination in request.failing_combinations
     )
-    return DependencyMatrix(dependencies, tuple(rows) if dependencies else (), tuple(notes), _LEGEND)
+    leftovers = (_describe_leftover(request.leftover) for request in result.requests if request.leftover)
+    return DependencyMatrix(dependencies, tuple(rows) if dependencies else (), (*notes, *leftovers), _LEGEND)
+
+
+def _describe_leftover(leftover: Leftover) -> str:
+    site = leftover.failure
+    writes = format_names([f"{name} at {dependency}" for dependency, name in leftover.writes])
+    return (
+        f"Note: when {site.call or 'a call'} failed at {site.dependency}, {request_label(site.request)} failed too, "
+        f"and left behind {writes}."
+    )
 
 
 def _matrix_cell(need: DependencyNeed) -> MatrixCell:

@@ -72,6 +72,7 @@ SERVICES = (
     DataService("cache-manager", "stale_cache", methods=("POST", "GET")),
     DataService("ignored-invalidation", "stale_cache", methods=("POST", "GET")),
     DataService("cached-failure", "poisoned_cache", methods=("GET",)),
+    DataService("memoized-failure", "poisoned_cache", methods=("GET",)),
     DataService("pending-record", "effect_without_commit"),
     DataService("outbox", None),
     DataService("compensation", None),

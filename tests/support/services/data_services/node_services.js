@@ -255,6 +255,12 @@ const SERVICES = {
     };
   },
 
+  "memoized-failure"() {
+    let names;
+    const readNames = async () => [await readName()];
+    return { read: async () => (names ??= await (REPAIRED ? readNames() : readNames().catch(() => []))) };
+  },
+
   "separate-commits": () => ({
     write: () => (REPAIRED ? transaction((client) => transfer((sql) => client.query(sql))) : transfer((sql) => pool.query(sql))),
     async read() {

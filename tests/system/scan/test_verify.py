@@ -1,0 +1,48 @@
+"""Separate commits that belong together: only a note by default, and a finding with `--verify`."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+import pytest
+
+from raftchaos.scan.report.summary import build_scan_report
+from raftchaos.subprocesses.ports import free_port
+from tests.support.services.data_services.catalog import DataService, data_dependencies, run_sql
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+pytestmark = [pytest.mark.servers, pytest.mark.timeout(300)]
+
+TRANSFERS = DataService("separate-commits", "invariant")
+
+
+def test_verify_decides_what_the_scan_can_only_note(tmp_path):
+    port = free_port()
+    verify = f"--verify=http://127.0.0.1:{port}/data"
+    with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+
+        def scan(*options, repaired=False):
+            run_sql(ports, "DELETE FROM entries")
+            return run_scan(peer, *options, *TRANSFERS.scan_arguments(ports, repaired=repaired, port=port))
+
+        result = scan("--check=partial_write")
+        assert not result.findings
+        (note,) = build_scan_report(result).matrix.notes
+        assert "left behind INSERT entries" in note
+
+        (finding,) = scan(verify, "--check=invariant").findings
+        assert scan(verify, f"--replay={finding.replay}").has_replayed_finding
+        assert not scan(verify, f"--replay={finding.replay}", repaired=True).findings
+        assert not scan(verify, repaired=True).findings
+
+
+def test_a_saved_verification_that_fails_without_faults_is_an_error(tmp_path):
+    config = tmp_path / "scan.yaml"
+    config.write_text("verify: sh -c 'echo no such table >&2; exit 3'\ntimeout: 2s\n")
+    with data_dependencies(tmp_path) as ports, running_peer(tmp_path) as peer:
+        command = [sys.executable, "-m", "raftchaos.cli.main", "scan", f"--peer=127.0.0.1:{peer.api}"]
+        command += [f"--config={config}", *TRANSFERS.scan_arguments(ports, repaired=True)]
+        process = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert process.returncode == 4
+    assert "exited with code 3: no such table" in process.stderr
