@@ -114,7 +114,7 @@ class ReplayAgenda(Agenda):
             # There are several if the trial affects a whole dependency. Such a trial belongs to the first call.
             own_plan = self._ask(self._check, sites[0])
             self._open_case(self._check, sites[0], own_plan)
-            if not _trials_among(own_plan):
+            if not _trials_among(own_plan) and Gap.COLD_CALL not in own_plan:  # An outage may bring such a call about.
                 return
         self._add([*nearby, *exploratory])
 

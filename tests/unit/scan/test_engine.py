@@ -586,6 +586,21 @@ async def test_a_call_that_only_a_fallback_makes_is_tested_and_replayed(dependen
     assert fingerprints(replayed) == {finding.fingerprint} == {"timeout:b"}
 
 
+async def test_a_fallback_is_replayed_although_a_cold_cache_has_shown_its_call(dependencies: Dependencies) -> None:
+    is_cached = True
+
+    async def cart() -> int:
+        nonlocal is_cached
+        is_hit = await dependencies.call("a") and is_cached
+        is_cached = True
+        return 200 if is_hit or await dependencies.call("b", timeout=None) else 503
+
+    endpoints = [Endpoint("GET /cart", cart)]
+    (finding,) = (await engine_for(dependencies, endpoints).run()).findings
+    is_cached = False
+    assert (await engine_for(dependencies, endpoints, replay=Replay.parse(finding.replay)).run()).has_replayed_finding
+
+
 async def test_a_new_connection_without_a_timeout_is_found(dependencies: Dependencies) -> None:
     is_connected = False
 

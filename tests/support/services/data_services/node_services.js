@@ -225,8 +225,9 @@ const SERVICES = {
     };
   },
 
-  "ignored-invalidation"() {
+  async "ignored-invalidation"() {
     const redis = redisClient(FAIL_FAST);
+    await once(redis, "ready").catch(log);
     return {
       async read() {
         const cached = await redis.get("title").catch(log);
@@ -242,8 +243,9 @@ const SERVICES = {
     };
   },
 
-  "cached-failure"() {
+  async "cached-failure"() {
     const redis = redisClient(FAIL_FAST);
+    await once(redis, "ready").catch(log);
     return {
       async read() {
         const cached = await redis.get("label").catch(log);
