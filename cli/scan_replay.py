@@ -21,7 +21,9 @@ from raftchaos.scan.workloads.http.sources import mask_tokens
 _MAX_LENGTH: Final = 200
 """A longer command would hide the finding."""
 _OMITTED_OPTIONS: Final = frozenset({"replay", "reports", "accepted", "update_accepted", "output", "program"})
-_PUBLIC_OPTIONS: Final = frozenset({"checks", "skipped_checks", "trials", "hosts", "proxies", "included", "excluded"})
+_PUBLIC_OPTIONS: Final = frozenset(
+    {"checks", "skipped_checks", "trials", "hosts", "proxies", "included", "excluded", "stop_signal"}
+)
 """The options whose values the report shows anyway."""
 _PLAIN_REQUEST: Final = re.compile(r"([A-Z]+ )?(https?://)?[\w.:-]*(/[\w./-]*)?( \{\})?")
 """A request without credentials, query or content. Its path is its name in the report."""

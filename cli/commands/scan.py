@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import shlex
+import signal
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from raftchaos.scan.workflow import Scan
     from raftchaos.scan.workloads.http.openapi import OperationOptions
 
-_TRIALS: Final = ("restart", "pause", "lost-reply", "half-open", "demotion", "resets", "kill")
+_TRIALS: Final = ("restart", "pause", "lost-reply", "failed-write", "half-open", "demotion", "resets", "stop", "kill")
 """The values of `WorkerFault`, whose import would slow down `--help`."""
 _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_once", "fault_producer", "trials")
 _REQUEST_OPTIONS: Final = (
@@ -84,6 +85,8 @@ class _Options:
     proxies: tuple[str, ...]
     timeout: float
     start_timeout: float | None
+    stop_signal: str
+    stop_grace_period: float
     max_duration: float | None
     reports: tuple[Path, ...]
     accepted: Path | None
@@ -194,6 +197,22 @@ class _Options:
 )
 @timeout_option
 @start_timeout_option
+@click.option(
+    "--stop-signal",
+    type=click.Choice(["SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"]),
+    default="SIGTERM",
+    show_default=True,
+    metavar="SIGNAL",
+    help="The signal with which your deployments stop the service or the worker.",
+)
+@click.option(
+    "--stop-grace-period",
+    type=positive_duration,
+    default="30s",
+    show_default=True,
+    metavar="TIME",
+    help="How long it may take to end after that signal, before it is killed.",
+)
 @click.option(
     "--max-duration",
     type=positive_duration,
@@ -405,7 +424,11 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         ca_files=options.ca_files,
         proxies=options.proxies,
         settings=ScanSettings(
-            timeout_seconds=options.timeout, recovery_seconds=options.timeout, budget_seconds=budget_seconds
+            timeout_seconds=options.timeout,
+            recovery_seconds=options.timeout,
+            budget_seconds=budget_seconds,
+            stop_signal=signal.Signals[options.stop_signal],
+            stop_grace_seconds=options.stop_grace_period,
         ),
         start_timeout_seconds=options.start_timeout,
         extra_checks=tuple(map(load_check_file, options.check_files)),

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from signal import Signals
 
 from raftchaos.scan.history.jobs import WorkerTrial
 
 
 @dataclass(frozen=True)
 class ScanSettings:
-    """The time limits of a scan."""
+    """The time limits of a scan, and the way in which it stops its target."""
 
     timeout_seconds: float = 10.0
     """How long a request may wait for a dependency. A longer wait is a finding of the timeout check."""
@@ -19,6 +20,10 @@ class ScanSettings:
     """How long a restarted service may take until it responds well."""
     budget_seconds: float = 600.0
     """The time after which the scan stops, and lists the remaining trials as not tested."""
+    stop_signal: Signals = Signals.SIGTERM
+    """The signal with which a deployment asks the service or the worker to stop."""
+    stop_grace_seconds: float = 30.0
+    """The time from that signal until SIGKILL. The default is that of Kubernetes."""
 
 
 @dataclass(frozen=True)

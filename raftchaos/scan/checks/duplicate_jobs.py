@@ -16,7 +16,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
         return NotApplicable("at_least_once", "jobs may be repeated unless you pass `--exactly-once`")
     if not history.are_duplicates_counted:
         return Gap.CANNOT_COUNT_JOBS
-    return Weakness(Severity.HIGH, history, history.trial.fault) if history.done_twice else None
+    return Weakness(Severity.HIGH, history) if history.done_twice else None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -28,6 +28,7 @@ from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import (
     BACKGROUND_WORK_SECONDS,
+    BOOKKEEPING_WORDS,
     commit_points,
     may_write,
     stored_writes,
@@ -43,13 +44,6 @@ from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.report.wording import describe_outcome, paragraph, request_label, without_backticks
 from raftchaos.scan.results import Dependency, Description, Finding
 
-_BOOKKEEPING_WORDS: Final = frozenset(
-    {
-        *("cache", "session", "sessions", "log", "logs", "audit", "history", "activity", "seen", "visits"),
-        *("metric", "metrics", "stats", "statistics", "analytics", "track", "telemetry", "traces"),
-    }
-)
-"""Words in the name of a table or a route that mark a write as best effort."""
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
 
@@ -149,7 +143,7 @@ def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge
             return False
         return write.name.upper() in _REDIS_STORING_COMMANDS or profile.outcome.status == HTTPStatus.CREATED
     # The words of the request's own name are its purpose: `POST /sessions` must store a session.
-    if not (_BOOKKEEPING_WORDS - set(words_of(profile.name))).isdisjoint(words_of(write.name)):
+    if not (BOOKKEEPING_WORDS - set(words_of(profile.name))).isdisjoint(words_of(write.name)):
         return False
     return not any(other.distinct_call(write) for other in knowledge.working_profiles if not other.writes)
 

@@ -29,7 +29,17 @@ _UNFINISHED_FIXES: Final = {
     "heartbeats or a timeout for idle sessions.",
     WorkerFault.DEMOTION: "Treat a read-only error like a lost connection: keep the job, reconnect, and try again.",
     WorkerFault.RESETS: "Do not count a delivery that the worker never started as a failed attempt.",
+    WorkerFault.FAILED_WRITE: "Let the queue retry a job that has failed.",
+    WorkerFault.STOP: "At the stop signal, fetch no more jobs, and finish or put back those that the worker holds.",
     WorkerFault.KILL: "",
+}
+_CAUSES: Final = {
+    # The worker saw an error, and gave up jobs that it held.
+    **dict.fromkeys((WorkerFault.RESTART, WorkerFault.FAILED_WRITE, WorkerFault.DEMOTION, WorkerFault.RESETS), "error"),
+    # The server has handed out jobs, and its reply did not arrive in time.
+    **dict.fromkeys((WorkerFault.PAUSE, WorkerFault.LOST_REPLY, WorkerFault.HALF_OPEN), "lost-reply"),
+    WorkerFault.STOP: "stop",
+    WorkerFault.KILL: "kill",
 }
 _DELIVERY_LIMIT_FIX: Final = (
     "A quorum queue of RabbitMQ 4 deletes a message after 20 redeliveries, even if it was only prefetched. Give the "
@@ -55,11 +65,13 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     # The backlog of a stalled worker is a part of that finding, unless even a new worker did not do it.
     if history.worker is WorkerState.STALLED and history.not_done <= history.done_later:
         return NotTested("worker_stalled", "the worker stalled, and only a new one did its jobs. Fix the stall first")
-    return Weakness(Severity.HIGH, history, history.trial.fault) if history.not_done else None
+    return Weakness(Severity.HIGH, history, _CAUSES[history.trial.fault]) if history.not_done else None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
-    return describe_trials(finding, "Jobs are not done", _effect, *_fix(finding.evidence, dependency.protocol))
+    fixes = [_fix(result, dependency.protocol) for result in (finding.evidence, *finding.further_evidence)]
+    sentences = dict.fromkeys(sentence for fix in fixes for sentence in fix)
+    return describe_trials(finding, "Jobs are not done", _effect, *sentences)
 
 
 def _effect(result: WorkerTrialResult) -> str:

@@ -16,7 +16,7 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.worker is not WorkerState.EXITED:
         return None
     # A supervisor notices an exit, so it does less harm than a stall.
-    return Weakness(Severity.MEDIUM, history, history.trial.fault)
+    return Weakness(Severity.MEDIUM, history)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

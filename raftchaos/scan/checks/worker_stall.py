@@ -18,7 +18,9 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.worker is WorkerState.EXITED:
         return NotApplicable("worker_exited", "the worker did not keep running")
     if history.worker is WorkerState.STALLED:
-        return Weakness(Severity.HIGH, history, history.trial.fault)
+        # A silent connection calls for a timeout, and every other fault for the handling of an error.
+        cause = "silence" if history.trial.fault is WorkerFault.HALF_OPEN else ""
+        return Weakness(Severity.HIGH, history, cause)
     return None
 
 
@@ -27,10 +29,8 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 
 def _effect(result: WorkerTrialResult) -> str:
-    return (
-        f"the worker kept running, but did no new job within {format_duration(result.waited_seconds)}, "
-        f"and {share_of_jobs(result.not_done, result)} not done"
-    )
+    text = f"the worker kept running, but left new jobs waiting for up to {format_duration(result.waited_seconds)}"
+    return f"{text}, and {share_of_jobs(result.not_done, result)} not done" if result.not_done else text
 
 
 def _fix(trial: WorkerTrial, dependency: Dependency) -> list[str]:
@@ -39,7 +39,7 @@ def _fix(trial: WorkerTrial, dependency: Dependency) -> list[str]:
     if trial.fault is WorkerFault.HALF_OPEN:
         advice = f"Give every call to {name} a timeout, including the blocking fetch, and reconnect when it expires."
         return [advice, client.timeout, traits_of(dependency.protocol).dead_client_advice]
-    if trial.fault is WorkerFault.KILL:
+    if not trial.dependency:
         return ["Let the locks and leases of a dead worker expire, so that its successor can take jobs."]
     return [
         f"After any error from {name}, reconnect and start consuming again, with a limited backoff. Let the "

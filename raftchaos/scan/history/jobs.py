@@ -28,14 +28,22 @@ class WorkerFault(StrEnum):
     """The dependency stands still, and then carries out what was sent meanwhile."""
     LOST_REPLY = "lost-reply"
     """The dependency carries out a call, and the connection breaks before the reply arrives."""
+    FAILED_WRITE = "failed-write"
+    """The dependency rejects a write that a job makes."""
     HALF_OPEN = "half-open"
     """The open connections go silent for good, while new ones work."""
     DEMOTION = "demotion"
     """The dependency is a read-only replica for a while."""
     RESETS = "resets"
     """The connections are reset many times, each time as soon as the worker is given jobs again."""
+    STOP = "stop"
+    """The worker gets its stop signal while it does jobs, and is started again once it has ended."""
     KILL = "kill"
     """All processes of the worker get SIGKILL while it does jobs, and the worker is started again."""
+
+
+_CALL_FAULTS: Final = (WorkerFault.LOST_REPLY, WorkerFault.FAILED_WRITE)
+"""The faults that have a trial for each kind of call."""
 
 
 class WorkerTrial(Record, frozen=True):
@@ -43,7 +51,7 @@ class WorkerTrial(Record, frozen=True):
 
     fault: WorkerFault
     dependency: Text = ""
-    """The name of the dependency. It is empty if the worker is killed."""
+    """The name of the dependency. It is empty if the worker is stopped or killed."""
     call: Text = ""
     """The name of the call at which the fault strikes, or an empty string if it affects whole connections."""
     is_idle: bool = False
@@ -54,7 +62,7 @@ class WorkerTrial(Record, frozen=True):
     @property
     def needs_backlog(self) -> bool:
         """Whether the worker must be busy when the trial begins. A trial of lost replies makes it busy later."""
-        return not self.is_idle and self.fault is not WorkerFault.LOST_REPLY
+        return not self.is_idle and self.fault not in _CALL_FAULTS
 
     @property
     def call_label(self) -> str:
@@ -64,7 +72,7 @@ class WorkerTrial(Record, frozen=True):
     @property
     def name(self) -> str:
         """The name under which results list the trial, such as "lost-reply BLMOVE". It is unique for a dependency."""
-        if self.fault is WorkerFault.LOST_REPLY:
+        if self.fault in _CALL_FAULTS:
             return f"{self.fault} {self.call_label}"
         return f"{self.fault} while idle" if self.is_idle else self.fault.value
 
@@ -94,7 +102,24 @@ class WorkerState(StrEnum):
     """It did a job that was enqueued after the fault."""
     EXITED = "exited"
     STALLED = "stalled"
-    """It was still running, but did no job that was enqueued after the fault."""
+    """It was still running, but did not do a job in time that was enqueued after the fault."""
+
+
+class FailedWrite(Record, frozen=True, kw_only=True):
+    """The fate of a job whose write was rejected."""
+
+    is_awaited: bool
+    """Whether a job stays open while the write is delayed. An acknowledgment, for example, follows the job."""
+    is_job_done: bool
+    was_repeated: bool
+    """Whether the worker made the write again after the fault."""
+    has_written_elsewhere: bool
+    """Whether the worker made an unusual write, such as one to a queue of retries."""
+    normal_writes: Texts
+    """The names of the writes of a job without faults, in order, apart from those to its queue."""
+    stored_writes: Texts
+    """Those of them that this job has stored."""
+    waited_seconds: Finite
 
 
 class WorkerTrialResult(Record, frozen=True, kw_only=True):
@@ -126,6 +151,9 @@ class WorkerTrialResult(Record, frozen=True, kw_only=True):
     """Whether `done_twice` is known. A file that was rewritten repeats completions that had already been read."""
     queue_library: Text = ""
     """The library that the worker's command names, such as `celery`, or an empty string."""
+    failed_write: FailedWrite | None = None
+    lost_subscriptions: Texts | None = None
+    """The names of the subscriptions at the dependency that did not return, or None if none was awaited."""
 
     @property
     def took_effect(self) -> bool:
@@ -152,8 +180,8 @@ class WorkerTrialResult(Record, frozen=True, kw_only=True):
 
     @property
     def has_damage(self) -> bool:
-        """Whether jobs were not done, or the worker did not go on by itself."""
-        return self.not_done > 0 or self.worker is not WorkerState.WORKING
+        """Whether jobs were not done, or the worker did not go on as before by itself."""
+        return self.not_done > 0 or self.worker is not WorkerState.WORKING or bool(self.lost_subscriptions)
 
 
 class ScannedWorker(Record, frozen=True, kw_only=True):

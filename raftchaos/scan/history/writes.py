@@ -12,6 +12,13 @@ from raftchaos.scan.history.transactions import split_transactions
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile, call_key
 from raftchaos.scan.protocols import traits_of
 
+BOOKKEEPING_WORDS: Final = frozenset(
+    {
+        *("cache", "session", "sessions", "log", "logs", "audit", "history", "activity", "seen", "visits"),
+        *("metric", "metrics", "stats", "statistics", "analytics", "track", "telemetry", "traces"),
+    }
+)
+"""Words in the name of a table or a route that mark a write as best effort."""
 _QUERY_WORDS: Final = frozenset(
     {
         *("search", "msearch", "query", "graphql", "find", "filter", "list", "lookup", "get", "mget", "count"),

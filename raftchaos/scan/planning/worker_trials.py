@@ -6,7 +6,7 @@ import bisect
 import itertools
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
@@ -14,12 +14,16 @@ from raftchaos.model.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtoco
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning.learning import CallKey, call_key
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.results import Dependency
 from raftchaos.scan.settings import WorkerSettings
 
 PAUSE_SECONDS: Final = 8.0
 """It is longer than the usual timeouts of clients, such as the 5 s of redis-py."""
+QUIET_SECONDS: Final = 1.5
+"""The time without jobs after which a worker is idle. It exceeds the usual second of a poll or a blocking fetch."""
 DEMOTION_SECONDS: Final = 2.0
 RESTART_SECONDS: Final = (2.0, 6.0)
 """The lengths of the restarts of one trial. A client's own retries may hide the first one from the worker."""
@@ -35,8 +39,8 @@ _MID_JOB_SHARES: Final = (0.1, 0.6)
 _MIN_FURTHER_PHASE_SECONDS: Final = 0.02
 _MIN_FURTHER_PHASE_SHARE: Final = 0.1
 """A random freeze is unlikely to meet a gap that is shorter, or that takes less of the longest gap's time."""
-_MAX_LOST_REPLY_CALLS: Final = 10
-"""The number of distinct calls to one dependency that lose a reply. Each takes about five seconds."""
+_MAX_CALLS_PER_FAULT: Final = 10
+"""The number of distinct calls to one dependency that lose a reply, or are rejected. Each takes about five seconds."""
 _LOST_REPLY_ORDER: Final = (
     CallKind.BLOCKING,
     CallKind.UNKNOWN,
@@ -152,11 +156,44 @@ class WorkerSchedule(NamedTuple):
     """The trials that apply to the worker, but that the settings leave out."""
 
 
-def plan_trials(dependencies: Sequence[Dependency], calls: Sequence[Call], settings: WorkerSettings) -> WorkerSchedule:
+@dataclass(frozen=True)
+class WorkerProfile:
+    """The behavior of a worker without faults."""
+
+    speed: WorkerSpeed
+    protocols: Mapping[str, str]
+    """The protocol of each dependency, by its name."""
+    job_writes: Collection[CallKey]
+    subscriptions: Collection[CallKey]
+
+
+def find_job_writes(busy_calls: Iterable[Call], idle_calls: Iterable[Call]) -> list[CallKey]:
+    """Return the writes to databases and HTTP services that jobs make. What the idle worker polls is their queue."""
+
+    def resource(call: Call) -> tuple[str, str]:
+        return (call.proxy, call.name.split(" ", 1)[-1])
+
+    polled = set(map(resource, idle_calls))
+    writes = []
+    for call in stored_writes(busy_calls):
+        traits = traits_of(call.protocol)
+        can_be_rejected = call.kind is CallKind.WRITE and traits.error_reply is not None
+        if can_be_rejected and (traits.is_http or traits.is_database) and resource(call) not in polled:
+            writes.append(call_key(call))
+    return list(dict.fromkeys(writes))
+
+
+def plan_trials(
+    dependencies: Sequence[Dependency],
+    calls: Sequence[Call],
+    settings: WorkerSettings,
+    job_writes: Collection[CallKey] = (),
+) -> WorkerSchedule:
     """Return the trials that the settings select.
 
     Args:
-        calls: The calls that the worker made while it did jobs without faults.
+        calls: The calls that the worker made while it did jobs without faults, and its subscriptions.
+        job_writes: The result of `find_job_writes`.
     """
     trials: list[WorkerTrial] = []
     impossible: dict[Site, Gap] = {}
@@ -168,13 +205,15 @@ def plan_trials(dependencies: Sequence[Dependency], calls: Sequence[Call], setti
             impossible[Site(dependency=name)] = Gap.UNUSED_BY_JOBS
             continue
         lost_replies = _lost_reply_trials(name, own_calls)
-        trials += _trials_at(dependency, lost_replies)
-        left_out += list(filter(settings.selects, lost_replies))[_MAX_LOST_REPLY_CALLS:]
+        failed_writes = [WorkerTrial(WorkerFault.FAILED_WRITE, *key) for key in job_writes if key[0] == name]
+        trials += [*_trials_at(dependency, lost_replies), *failed_writes]
+        for call_trials in (lost_replies, failed_writes):
+            left_out += list(filter(settings.selects, call_trials))[_MAX_CALLS_PER_FAULT:]
         demotion = WorkerTrial(WorkerFault.DEMOTION, name)
         traits = traits_of(dependency.protocol)
         if settings.selects(demotion) and traits.unreadable is not None and not traits.is_http:
             impossible[demotion.site] = traits.unreadable
-    trials.append(WorkerTrial(WorkerFault.KILL))
+    trials += [WorkerTrial(WorkerFault.STOP), WorkerTrial(WorkerFault.KILL)]
     trials.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
     return WorkerSchedule(
         trials=tuple(trial for trial in trials if settings.selects(trial) and trial not in left_out),
@@ -188,11 +227,13 @@ def _trials_at(dependency: Dependency, lost_replies: Sequence[WorkerTrial]) -> l
     delivery_call = next((trial.call for trial in lost_replies if trial.call in _DELIVERY_CALLS), "")
     trials = [
         WorkerTrial(WorkerFault.RESTART, name),
+        WorkerTrial(WorkerFault.RESTART, name, is_idle=True),
         WorkerTrial(WorkerFault.PAUSE, name),
         # A busy worker may send no fetch during the pause, whereas an idle one always has one under way.
         WorkerTrial(WorkerFault.PAUSE, name, is_idle=True),
         *lost_replies,
         WorkerTrial(WorkerFault.HALF_OPEN, name),
+        WorkerTrial(WorkerFault.HALF_OPEN, name, is_idle=True),
         WorkerTrial(WorkerFault.RESETS, name, delivery_call),
     ]
     if traits_of(dependency.protocol).demotion is not None:
@@ -241,6 +282,10 @@ def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
             return (_fault(name, "blackhole", direction="both"),)
         case WorkerFault.LOST_REPLY:
             return (lost_reply(trial, 1),)
+        case WorkerFault.FAILED_WRITE:
+            error_reply = traits_of(protocol).error_reply
+            assert error_reply is not None, "the trial is planned only for a protocol that has error replies"
+            return (_fault(name, error_reply.type, **error_reply.parameters, call=_call_selection(trial)),)
         case WorkerFault.HALF_OPEN:
             return (_fault(name, "half_open"),)
         case WorkerFault.DEMOTION:
@@ -251,7 +296,7 @@ def trial_faults(trial: WorkerTrial, protocol: str) -> tuple[TrialFault, ...]:
             return (_fault(name, "lose_reply", call={"name": trial.call}),)
         case WorkerFault.RESETS:
             return (_fault(name, "reset_peer"),)
-        case WorkerFault.KILL:
+        case WorkerFault.STOP | WorkerFault.KILL:
             return ()
 
 
@@ -263,6 +308,11 @@ def lost_reply(trial: WorkerTrial, number: int) -> TrialFault:
 def withheld_replies(trial: WorkerTrial) -> TrialFault:
     """Return the fault that loses the replies to all of a trial's calls. The worker sees no error until the revert."""
     return _fault(trial.dependency, "lose_reply", call=_call_selection(trial), ending="silent")
+
+
+def held_call(trial: WorkerTrial) -> TrialFault:
+    """Return the fault that holds the replies to a trial's calls until the revert."""
+    return _fault(trial.dependency, "blackhole", call=_call_selection(trial))
 
 
 def _call_selection(trial: WorkerTrial) -> dict[str, str]:

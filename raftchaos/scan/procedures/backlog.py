@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -22,8 +22,11 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
 )
 from raftchaos.scan.planning import worker_trials
-from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESTART_SECONDS, JobPhase, WorkerSpeed
+from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESTART_SECONDS, JobPhase, WorkerProfile
+from raftchaos.scan.procedures.job_write import fail_write
+from raftchaos.scan.procedures.shutdown import finish_shutdown
 from raftchaos.scan.procedures.worker import Worker, now
+from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.tracer import Tracer
 
 _BACKLOG_ATTEMPTS: Final = 4
@@ -60,20 +63,22 @@ class Recovery(NamedTuple):
 
 
 class WorkerTrialRunner:
-    """Runs trials, one at a time. `protocols` has the protocol of each dependency by its name."""
+    """Runs trials, one at a time."""
 
     def __init__(
-        self, worker: Worker, tracer: Tracer, speed: WorkerSpeed, protocols: Mapping[str, str], recovery_seconds: float
+        self, worker: Worker, tracer: Tracer, profile: WorkerProfile, settings: ScanSettings, recovery_seconds: float
     ) -> None:
         self._worker = worker
         self._tracer = tracer
-        self._speed = speed
-        self._protocols = protocols
+        self._profile = profile
+        self._speed = profile.speed
+        self._settings = settings
         self._recovery_seconds = recovery_seconds
         self._throttle_seconds = 0.0
         self._throttles: list[TrialFault] = []
         self._first_number = 1  # That of the current trial's first job.
         self._may_have_missed_jobs = False
+        self._was_overdue = False
         self._missed_phases: set[JobPhase] = set()
 
     async def prepare(self, trial: WorkerTrial) -> bool:
@@ -85,7 +90,9 @@ class WorkerTrialRunner:
             await worker.enqueue(1)
             is_working = await worker.wait_until(lambda: not worker.open_count(self._first_number))
             await self._tracer.watch(_JOB_INTERVAL_SECONDS)  # The job is acknowledged after it is done.
-            return is_working
+            if trial.is_idle:
+                await worker.wait_until_idle()
+            return is_working and self._is_running()
         size = self._speed.backlog
         for _ in range(_BACKLOG_ATTEMPTS):
             if not await self._enqueue_backlog(size):
@@ -100,7 +107,7 @@ class WorkerTrialRunner:
         worker = self._worker
         await self._tracer.revert(self._throttles)
         if self._throttle_seconds:
-            throttles = (worker_trials.throttle(name, self._throttle_seconds) for name in self._protocols)
+            throttles = (worker_trials.throttle(name, self._throttle_seconds) for name in self._profile.protocols)
             self._throttles = await self._tracer.inject(throttles)
         first_number = worker.next_number
         await worker.enqueue(size)
@@ -114,19 +121,30 @@ class WorkerTrialRunner:
             UsageError, FaultRefused: The peer cannot inject the fault.
         """
         backlog = self._worker.open_count(self._first_number)
-        self._may_have_missed_jobs = trial.fault in (WorkerFault.KILL, WorkerFault.LOST_REPLY)
-        faults = worker_trials.trial_faults(trial, self._protocols.get(trial.dependency, ""))
+        self._may_have_missed_jobs = trial.fault in (WorkerFault.STOP, WorkerFault.KILL, WorkerFault.LOST_REPLY)
+        self._was_overdue = False
+        failed_write = None
+        faults = worker_trials.trial_faults(trial, self._profile.protocols.get(trial.dependency, ""))
         if trial.fault is WorkerFault.HALF_OPEN:
             # Reverting the fault resets the connections, which would free a worker that waits forever.
             injected = await self._inject(faults)
             recovery = await self.wait_for_recovery(self._first_number)
             await self._tracer.revert_all()
             injections = self._count_effects(injected)
+        elif trial.fault is WorkerFault.FAILED_WRITE:
+            failed_write = await fail_write(self._worker, self._tracer, trial, faults, self._profile.job_writes)
+            injections = int(failed_write is not None)
+            recovery = await self.wait_for_recovery(self._first_number)
         else:
             injections = await self._disturb(trial, faults)
             await self._tracer.revert_all()
             recovery = await self.wait_for_recovery(self._first_number)
         summary = self._worker.ledger.summarize(now(), self._worker.numbers_from(self._first_number))
+        if self._was_overdue and recovery.state is WorkerState.WORKING and not summary.not_done.count:
+            # The rest of the trial was left out, so a late recovery must not make it pass.
+            recovery = Recovery(WorkerState.STALLED, None, self._recovery_seconds)
+        is_working = recovery.state is WorkerState.WORKING
+        lost_subscriptions = await self._wait_for_subscriptions(trial.dependency) if is_working else None
         return WorkerTrialResult(
             trial=trial,
             injections=injections,
@@ -138,6 +156,8 @@ class WorkerTrialRunner:
             waited_seconds=recovery.waited_seconds,
             worker=recovery.state,
             exit_code=recovery.exit_code,
+            failed_write=failed_write,
+            lost_subscriptions=lost_subscriptions,
         )
 
     # ---- The faults
@@ -145,13 +165,13 @@ class WorkerTrialRunner:
     async def _disturb(self, trial: WorkerTrial, faults: Sequence[TrialFault]) -> int:
         """Carry out a fault that ends by itself, and return how often it took effect."""
         match trial.fault:
-            case WorkerFault.KILL:
+            case WorkerFault.STOP | WorkerFault.KILL:
                 phases = await self._observe_job_phases()
                 self._missed_phases = set(phases)
-                kills = [partial(self._kill_during_job, phase) for phase in phases]
-                return await self._interrupt_while_working(
-                    (kills or [partial(self._kill_during_job, None)]) * _KILL_COUNT
-                )
+                end_worker = partial(self._end_during_job, trial.fault)
+                endings = [partial(end_worker, phase) for phase in phases] or [partial(end_worker, None)]
+                rounds = _KILL_COUNT if trial.fault is WorkerFault.KILL else 1
+                return await self._interrupt_while_working(endings * rounds)
             case WorkerFault.LOST_REPLY:
                 return await self._interrupt_while_working(
                     [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
@@ -160,8 +180,10 @@ class WorkerTrialRunner:
                 return await self._reset_at_deliveries(faults)
             case WorkerFault.RESETS:
                 return await self._reset_after_jobs(trial.dependency, faults)
+            case WorkerFault.RESTART if trial.is_idle:
+                return await self._restart_server(trial, faults, min(RESTART_SECONDS))
             case WorkerFault.RESTART:
-                restart = partial(self._restart_server, trial.dependency, faults)
+                restart = partial(self._restart_server, trial, faults)
                 return await self._interrupt_while_working([partial(restart, seconds) for seconds in RESTART_SECONDS])
             case _:
                 injected = await self._inject(faults)
@@ -196,16 +218,20 @@ class WorkerTrialRunner:
         effect_count = await interruptions[0]()
         for interrupt in interruptions[1:]:
             if not await self._enqueue_backlog(self._speed.backlog):
+                self._was_overdue = True
                 break
             effect_count += await interrupt()
         return effect_count
 
-    async def _restart_server(self, dependency: str, faults: Sequence[TrialFault], seconds: float) -> int:
-        shutdown = await self._inject([worker_trials.shutdown(dependency)])
+    async def _restart_server(self, trial: WorkerTrial, faults: Sequence[TrialFault], seconds: float) -> int:
+        shutdown = await self._inject([worker_trials.shutdown(trial.dependency)])
         await self._tracer.watch(_SHUTDOWN_SECONDS)
         refusal = await self._inject(faults)
         await self._tracer.revert(shutdown)
-        await self._hold_faults(seconds)
+        if trial.is_idle:  # A job would end the wait whose error handling is being tested.
+            await self._tracer.watch(seconds)
+        else:
+            await self._hold_faults(seconds)
         return self._count_effects([*shutdown, *refusal])
 
     async def _observe_job_phases(self) -> list[JobPhase]:
@@ -218,18 +244,22 @@ class WorkerTrialRunner:
         calls = self._tracer.calls_since(started_at)
         return worker_trials.find_job_phases(calls, is_throttled=self._throttle_seconds > 0)
 
-    async def _kill_during_job(self, phase: JobPhase | None) -> int:
-        """Kill the worker, and start it again. Even a kill that may have missed the jobs can reveal a weakness."""
-        if phase is not None and await self._kill_in_phase(phase):
+    async def _end_during_job(self, fault: WorkerFault, phase: JobPhase | None) -> int:
+        """Stop or kill the worker, and start it again. Even if that misses the jobs, it can reveal a weakness."""
+        command = self._worker.command
+        send_signal = command.kill if fault is WorkerFault.KILL else partial(command.signal, self._settings.stop_signal)
+        if phase is None:
+            await send_signal()
+        elif await self._signal_in_phase(phase, send_signal):
             self._missed_phases.discard(phase)
             self._may_have_missed_jobs = bool(self._missed_phases)
-        else:
-            await self._worker.command.kill()
+        if fault is WorkerFault.STOP:
+            await finish_shutdown(command, self._tracer, self._settings.stop_grace_seconds)
         await self._worker.start_again()
         return 1
 
-    async def _kill_in_phase(self, phase: JobPhase) -> bool:
-        """Freeze the worker at random moments, and kill it once it is in a phase. Return whether it died there."""
+    async def _signal_in_phase(self, phase: JobPhase, send_signal: Callable[[], Awaitable[None]]) -> bool:
+        """Freeze the worker at random moments, and signal it once, in a phase if possible. Return whether it was."""
         worker = self._worker
         first_number = worker.next_number
         for _ in range(_MAX_FREEZES):
@@ -241,9 +271,10 @@ class WorkerTrialRunner:
                 frozen_at = tracing.now()
                 await self._tracer.refresh()
                 if phase.includes(frozen_at, self._tracer.calls_since(0.0)):
-                    await worker.command.kill()
+                    await send_signal()
                     await self._tracer.refresh()  # A call may have been on its way to the proxy.
                     return phase.includes(frozen_at, self._tracer.calls_since(0.0))
+        await send_signal()
         return False
 
     async def _lose_first_replies(self, trial: WorkerTrial) -> int:
@@ -363,19 +394,39 @@ class WorkerTrialRunner:
         """
         worker = self._worker
         started_at = now()
-        first_test_job = worker.next_number
+        is_working = False
         exit_code = None
         for restart_count in range(_MAX_RESTARTS + 1):
-            if await self._wait_for_new_job():
-                await worker.wait_until(lambda: not worker.open_count(first_number))
+            is_working = await self._wait_for_new_job()
+            if is_working:
+                await worker.wait_until(partial(self._are_done, first_number))
+                # A worker may catch up when it reconnects, and yet never notice a job that arrives later.
+                await worker.wait_until_idle()
+                first_late_job = worker.next_number
+                is_working = await self._wait_for_new_job()
+                if is_working:
+                    await worker.wait_until(partial(self._are_done, first_late_job))
             if self._is_running():
                 break
             exit_code = worker.command.exit_code() if exit_code is None else exit_code
             await self._tracer.revert_all()
             if restart_count < _MAX_RESTARTS:
                 await worker.start_again()
-        state = WorkerState.WORKING if worker.done_count(first_test_job) else WorkerState.STALLED
+        state = WorkerState.WORKING if is_working else WorkerState.STALLED
         return Recovery(state if exit_code is None else WorkerState.EXITED, exit_code, now() - started_at)
+
+    def _are_done(self, first_number: int) -> bool:
+        return not self._worker.open_count(first_number)
+
+    async def _wait_for_subscriptions(self, dependency: str) -> tuple[str, ...] | None:
+        """Return the names of the subscriptions that do not return, or None if there are none or the worker exits."""
+        expected = {key for key in self._profile.subscriptions if key[0] == dependency}
+
+        def missing() -> tuple[str, ...]:
+            return tuple(sorted(name for _, name in expected - self._tracer.background.subscriptions.keys()))
+
+        await self._worker.wait_until(lambda: not missing())
+        return missing() if expected and self._is_running() else None
 
     async def _wait_for_new_job(self) -> bool:
         """Enqueue test jobs until one is done. The last one still has half of the recovery time."""

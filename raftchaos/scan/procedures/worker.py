@@ -13,9 +13,9 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import CompletionsUnreadable
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
-from raftchaos.scan.planning.worker_trials import MIN_BACKLOG, WorkerSpeed
+from raftchaos.scan.planning.worker_trials import MIN_BACKLOG, QUIET_SECONDS, WorkerSpeed
 from raftchaos.scan.report.wording import describe_exit
-from raftchaos.scan.targets.process import LoggedCommand
+from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
 
 now: Final = JobTracker.now
@@ -42,7 +42,7 @@ class Worker:
     """
 
     def __init__(
-        self, command: LoggedCommand, jobs: JobTracker, tracer: Tracer, recovery_seconds: float, start_timeout: float
+        self, command: WorkerTarget, jobs: JobTracker, tracer: Tracer, recovery_seconds: float, start_timeout: float
     ) -> None:
         self.command = command
         self.jobs = jobs
@@ -117,8 +117,10 @@ class Worker:
 
         All deadlines use this time, so a worker that is merely slow, or shares a busy machine, never misses one.
         """
-        done_times = (job.done_at for job in self.ledger.jobs() if job.done_at is not None)
-        return now() - max(since, self._ready_at, *done_times)
+        return now() - max(since, self._ready_at, self._last_done_at())
+
+    def _last_done_at(self) -> float:
+        return max((job.done_at for job in self.ledger.jobs() if job.done_at is not None), default=-math.inf)
 
     async def wait_until(self, condition: Callable[[], bool], max_idle_seconds: float | None = None) -> bool:
         """Wait until a condition holds, the worker exits, or it has been idle for too long. Return whether it holds."""
@@ -131,6 +133,11 @@ class Worker:
                 self.check_completions()
                 return False
         return True
+
+    async def wait_until_idle(self) -> None:
+        """Wait until the worker has finished no job for so long that it must be waiting for the next one."""
+        while self.command.exit_code() is None and now() - self._last_done_at() < QUIET_SECONDS:
+            await self.poll()
 
     # ---- The process
 

@@ -15,9 +15,11 @@ _EVENTS: Final = {
     WorkerFault.RESTART: "a restart of {}",
     WorkerFault.PAUSE: "a pause of {}",
     WorkerFault.LOST_REPLY: "a lost reply from {}",
+    WorkerFault.FAILED_WRITE: "a failed write to {}",
     WorkerFault.HALF_OPEN: "the connections to {} go silent",
     WorkerFault.DEMOTION: "a demotion of {}",
     WorkerFault.RESETS: "many resets by {}",
+    WorkerFault.STOP: "the worker is asked to stop",
     WorkerFault.KILL: "the worker is killed",
 }
 _WORKER_LABELS: Final = {WorkerState.WORKING: "working", WorkerState.EXITED: "exited", WorkerState.STALLED: "stalled"}
@@ -49,7 +51,7 @@ def share_of_jobs(count: int, result: WorkerTrialResult) -> str:
 
 
 def queue_label(dependency: Dependency) -> str:
-    """Return the name of a dependency for use in a fix. The trial that kills the worker has none."""
+    """Return the name of a dependency for use in a fix. The trials that end the worker have none."""
     return without_backticks(dependency.name) or "the queue"
 
 
@@ -70,7 +72,13 @@ def _past_fault(result: WorkerTrialResult) -> str:
         case WorkerFault.RESTART if result.injections > 1:
             return f"{result.injections} restarts of {name} while the worker was busy"
         case WorkerFault.HALF_OPEN:
-            return f"the open connections to {name} went silent"
+            return (
+                f"the open connections to {name} went silent while the worker was {'idle' if trial.is_idle else 'busy'}"
+            )
+        case WorkerFault.FAILED_WRITE:
+            return f"{name} rejected {trial.call}"
+        case WorkerFault.STOP:
+            return f"{count_of(result.injections, 'stop signal')} to the busy worker, which was then started again"
         case WorkerFault.KILL:
             return f"{count_of(result.injections, 'kill')} of the busy worker, which was then started again"
         case _:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import signal
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from signal import SIGCONT, SIGSTOP, Signals
 from typing import TYPE_CHECKING, BinaryIO, Final, Self, TypeVar
 
 import psutil
@@ -17,6 +17,7 @@ from raftchaos.capture.process import ProcessOptions, SupervisedProcess, start_p
 from raftchaos.capture.unavailable import CaptureUnavailable
 from raftchaos.client import Client
 from raftchaos.scan.plan import CaptureSkipped, ScanNotice, ScanPlan
+from raftchaos.scan.targets.process_tree import is_alive, main_processes
 from raftchaos.scan.workloads.http.sources import MAX_NAME_LENGTH
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ class LoggedCommand:
         self._environment: dict[str, str] = {}
         """The process keeps a reference to this, and reads it at each start."""
         self._keeps_log = False
+        self._signaled: list[psutil.Process] = []
         self._cleanup = contextlib.AsyncExitStack()
 
     async def __aenter__(self) -> Self:
@@ -155,6 +157,24 @@ class LoggedCommand:
         """Return the exit code, or the negated number of the fatal signal, or None while the command is running."""
         return None if self._process is None else self._process.exit_code()
 
+    def processes(self) -> list[psutil.Process]:
+        """Return the command's process and its descendants."""
+        if self._process is not None and self._process.supervisor_pid is not None:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                return psutil.Process(self._process.supervisor_pid).children(recursive=True)
+        return []
+
+    async def signal(self, number: Signals) -> None:
+        """Send a signal to the main process. Wrappers are left out, because production need not have them."""
+        assert self._process is not None, "the command was started"
+        roots = [process for process in self.processes() if process.pid == self._process.pid]
+        self._signaled = [main for root in roots for main in main_processes(root)]
+        _signal_all(self._signaled, number)
+
+    async def has_ended(self) -> bool:
+        """Return whether the processes that got the signal have ended."""
+        return not any(map(is_alive, self._signaled))
+
     async def stop(self) -> None:
         """Stop the command and its descendants."""
         if self._process is not None:
@@ -163,16 +183,12 @@ class LoggedCommand:
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
         """Suspend the command and its descendants within a block, except for those that belong to another user."""
-        supervisor_pid = None if self._process is None else self._process.supervisor_pid
-        processes = []
-        if supervisor_pid is not None:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                processes = psutil.Process(supervisor_pid).children(recursive=True)
+        processes = self.processes()
         try:
-            _signal_all(processes, signal.SIGSTOP)
+            _signal_all(processes, SIGSTOP)
             yield
         finally:
-            _signal_all(processes, signal.SIGCONT)
+            _signal_all(processes, SIGCONT)
 
     async def kill(self) -> None:
         """End the command and its descendants with SIGKILL."""
@@ -180,7 +196,7 @@ class LoggedCommand:
             await self._process.stop(grace_seconds=0)
 
 
-def _signal_all(processes: Sequence[psutil.Process], number: signal.Signals) -> None:
+def _signal_all(processes: Sequence[psutil.Process], number: Signals) -> None:
     for process in processes:
         with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
             process.send_signal(number)

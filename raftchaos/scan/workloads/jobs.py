@@ -13,6 +13,7 @@ from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.tracker import JobTracker
+from raftchaos.model.calls import CallKind
 from raftchaos.scan.cases import Gap, ScanStopped, Site
 from raftchaos.scan.check import JobCheck, Judgment
 from raftchaos.scan.history.jobs import (
@@ -24,17 +25,25 @@ from raftchaos.scan.history.jobs import (
     inconclusive_reason,
 )
 from raftchaos.scan.plan import ScanPlan
-from raftchaos.scan.planning.worker_trials import WorkerSchedule, plan_trials
+from raftchaos.scan.planning.worker_trials import (
+    QUIET_SECONDS,
+    WorkerProfile,
+    WorkerSchedule,
+    find_job_writes,
+    plan_trials,
+)
 from raftchaos.scan.procedures.backlog import WorkerTrialRunner
 from raftchaos.scan.procedures.worker import JobsRefused, Worker, now
 from raftchaos.scan.progress import ScanEvent, WorkerMeasured
 from raftchaos.scan.results import ScanResult
-from raftchaos.scan.targets.process import LoggedCommand
+from raftchaos.scan.targets.base import WorkerTarget
 from raftchaos.scan.tracer import Tracer
 from raftchaos.scan.workloads.base import Workload
 
 _QUEUE_LIBRARIES: Final = ("celery", "dramatiq", "rq")
 """The libraries for which a report names settings, if the worker's command names them."""
+_ACKNOWLEDGMENT_SECONDS: Final = 0.25
+"""The time after a job is done in which the calls of the worker may still belong to it."""
 _LAST_LOOK_SECONDS: Final = 1.0
 """How long the scan keeps counting after its last trial, for jobs that are running a second time."""
 
@@ -58,7 +67,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
     def __init__(
         self,
         session: ScanSession,
-        command: LoggedCommand,
+        command: WorkerTarget,
         jobs: JobTracker,
         plan: ScanPlan,
         on_event: Callable[[ScanEvent], None],
@@ -70,6 +79,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         self.has_seen_calls = False
         """Whether the worker called a dependency through a proxy while `prepare` gave it jobs."""
         self._settings = plan.worker.settings
+        self._scan_settings = plan.settings
         self._on_event = on_event
         self._worker = Worker(command, jobs, self.tracer, self._settings.recovery_seconds, plan.start_timeout)
         self._started_at = now()
@@ -90,14 +100,26 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         await self.tracer.refresh()
         dependencies = self.dependencies()
         calls = self.tracer.calls_since(0.0)
+        busy_subscriptions = self.tracer.background.subscriptions
+        await self.tracer.watch(_ACKNOWLEDGMENT_SECONDS)
+        self.tracer.forget()
+        await self.tracer.watch(QUIET_SECONDS)
+        job_writes = find_job_writes(calls, self.tracer.calls_since(0.0))
+        subscriptions = {
+            key: call
+            for key, call in self.tracer.background.subscriptions.items()
+            if key in busy_subscriptions and call.kind is not CallKind.BLOCKING
+        }
+        calls += subscriptions.values()
         self.has_seen_calls = bool(calls)
-        schedule = plan_trials(dependencies, calls, self._settings)
+        schedule = plan_trials(dependencies, calls, self._settings, job_writes)
         if calls:
             _check_selection(self._settings.selection, schedule)
         self._plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
         protocols = {dependency.name: dependency.protocol for dependency in dependencies}
+        profile = WorkerProfile(self._speed, protocols, job_writes, subscriptions.keys())
         self._runner = WorkerTrialRunner(
-            self._worker, self.tracer, self._speed, protocols, self._settings.recovery_seconds
+            self._worker, self.tracer, profile, self._scan_settings, self._settings.recovery_seconds
         )
 
     async def learn(self) -> None:

@@ -1,0 +1,36 @@
+"""The worker subscription check: a worker that goes on after a fault has its subscriptions again."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.report.text import format_names
+from raftchaos.scan.cases import NotApplicable
+from raftchaos.scan.check import JobCheck, Judgment, Weakness
+from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.report.workers import describe_trials, queue_label
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import WorkerSettings
+
+
+def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
+    if history.lost_subscriptions is None:
+        return NotApplicable("no_subscription", "the worker had no subscription there, or did not go on by itself")
+    return Weakness(Severity.MEDIUM, history) if history.lost_subscriptions else None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    return describe_trials(
+        finding,
+        "The worker does not subscribe again",
+        lambda result: f"the worker did jobs, but did not repeat {format_names(result.lost_subscriptions or ())}",
+        f"A subscription ends with its connection. After an error from {queue_label(dependency)}, reconnect and "
+        "subscribe again.",
+    )
+
+
+CHECK = JobCheck(
+    name="worker_subscription",
+    summary="A worker that goes on after a fault has its subscriptions again.",
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,82 @@
+"""Makes a write of a single job fail, and records what the worker stores in the end.
+
+Only one job is open at a time, so the calls that follow it are its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import Final
+
+from raftchaos.model.calls import Call
+from raftchaos.model.scan.trials import TrialFault
+from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
+from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.planning import worker_trials
+from raftchaos.scan.planning.learning import CallKey, call_key
+from raftchaos.scan.procedures.worker import Worker
+from raftchaos.scan.tracer import Tracer, now
+
+_SETTLE_SECONDS: Final = 0.3
+"""The time in which a job that waits for nothing ends. It is shorter than the usual timeouts of clients."""
+_FAILURE_SECONDS: Final = 1.0
+"""How long the write keeps failing. This outlasts immediate retries."""
+
+
+async def fail_write(
+    worker: Worker, tracer: Tracer, trial: WorkerTrial, faults: Sequence[TrialFault], job_writes: Collection[CallKey]
+) -> FailedWrite | None:
+    """Run one job whose write is delayed, and then one whose write fails. Return None if a job did not make it.
+
+    Args:
+        job_writes: The writes that belong to jobs rather than to their queue.
+    """
+    key = (trial.dependency, trial.call)
+    first_number = worker.next_number
+
+    def are_jobs_done() -> bool:
+        return not worker.open_count(first_number)
+
+    def stored_since(start: float) -> list[Call]:
+        return stored_writes(tracer.calls_since(start))
+
+    async def disturb_job(fault: TrialFault, seconds: float) -> bool:
+        (injected,) = await tracer.inject([fault])
+        await worker.enqueue(1)
+        await worker.wait_until(lambda: are_jobs_done() or tracer.has_affected_traffic(injected))
+        await tracer.watch(seconds)
+        await worker.poll()
+        await tracer.revert_all()
+        return tracer.has_affected_traffic(injected)
+
+    delayed_at = now()
+    if not await disturb_job(worker_trials.held_call(trial), _SETTLE_SECONDS):
+        return None
+    is_awaited = not are_jobs_done()
+    await worker.wait_until(are_jobs_done)
+    await tracer.watch(_SETTLE_SECONDS)
+    usual_keys = set(map(call_key, stored_since(0.0)))
+    normal_writes = [call_key(call) for call in stored_since(delayed_at) if call_key(call) in job_writes]
+
+    failed_at = now()
+    if not await disturb_job(faults[0], _FAILURE_SECONDS):
+        return None
+    is_job_done = await worker.wait_until(are_jobs_done)
+    await tracer.watch(_SETTLE_SECONDS)
+    has_written_elsewhere = not usual_keys.issuperset(map(call_key, stored_since(failed_at)))
+
+    def was_repeated() -> bool:
+        # A repetition counts even if it changes no row.
+        return any(call_key(call) == key and not call.fault_ids for call in tracer.calls_since(failed_at))
+
+    if is_job_done and is_awaited:
+        await worker.wait_until(was_repeated)
+    return FailedWrite(
+        is_awaited=is_awaited,
+        is_job_done=is_job_done,
+        was_repeated=was_repeated(),
+        has_written_elsewhere=has_written_elsewhere,
+        normal_writes=tuple(name for _, name in dict.fromkeys(normal_writes)),
+        stored_writes=tuple(call.name for call in stored_since(failed_at) if call_key(call) in job_writes),
+        waited_seconds=now() - failed_at,
+    )

@@ -1,0 +1,19 @@
+"""The end of a graceful shutdown, which services and workers share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.scan.targets.base import Lifecycle
+from raftchaos.scan.tracer import Tracer, now
+
+_POLL_SECONDS: Final = 0.05
+
+
+async def finish_shutdown(target: Lifecycle, tracer: Tracer, seconds: float) -> bool:
+    """Wait for a target that has got its stop signal, and then kill what is left. Return whether it ended in time."""
+    deadline = now() + seconds
+    while not (has_ended := await target.has_ended()) and now() < deadline:
+        await tracer.watch(_POLL_SECONDS)
+    await target.kill()
+    return has_ended

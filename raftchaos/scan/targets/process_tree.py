@@ -1,0 +1,55 @@
+"""Finds the main process of a command, which may run below wrappers such as `sh -c`, `npm start` or `go run`."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterable
+from typing import Final
+
+import psutil
+
+_SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh", "busybox"})
+
+
+def main_processes(process: psutil.Process) -> list[psutil.Process]:
+    """Return the topmost processes of a tree that are not wrappers.
+
+    A wrapper leaves the network to another program that it has started. The master of a preforking server is none,
+    since it holds the listening socket or runs the same program as its children.
+    """
+    try:
+        program = process.exe()
+        children = process.children()
+        networked = [child for child in children if _tree_uses_network(child)]
+        if os.path.basename(program) in _SHELLS:
+            wrapped = networked or children
+        elif process.net_connections() or any(child.exe() == program for child in networked):
+            wrapped = []
+        else:
+            wrapped = networked
+    except (psutil.NoSuchProcess, psutil.AccessDenied):
+        return [process]
+    return [main for child in wrapped for main in main_processes(child)] or [process]
+
+
+def _tree_uses_network(root: psutil.Process) -> bool:
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return bool(root.net_connections()) or any(map(_tree_uses_network, root.children()))
+    return False
+
+
+def is_alive(process: psutil.Process) -> bool:
+    """Return whether a process has not exited yet."""
+    with contextlib.suppress(psutil.NoSuchProcess):
+        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+    return False
+
+
+def command_lines(processes: Iterable[psutil.Process]) -> list[list[str]]:
+    """Return the arguments of those processes that are still running, and that this user may inspect."""
+    lines = []
+    for process in processes:
+        with contextlib.suppress(psutil.NoSuchProcess, psutil.AccessDenied):
+            lines.append(process.cmdline())
+    return lines
