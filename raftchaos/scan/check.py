@@ -8,11 +8,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.records.record import Record
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested
+from raftchaos.scan.history.deployments import DeploymentEvent
 from raftchaos.scan.history.jobs import WorkerTrialResult
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.background import BackgroundCall
@@ -20,7 +21,7 @@ from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
 from raftchaos.scan.planning.trials import Trial
 from raftchaos.scan.results import Dependency, Description, Finding
-from raftchaos.scan.settings import WorkerSettings
+from raftchaos.scan.settings import ScanSettings, WorkerSettings
 
 log = logging.getLogger(__name__)
 
@@ -90,6 +91,22 @@ class JobCheck(BaseCheck):
     judge: Callable[[WorkerTrialResult, WorkerSettings], Judgment]
     needs_reproduction: bool = False
     judges_aftermath: bool = True
+
+
+@dataclass(frozen=True, kw_only=True)
+class DeploymentCheck(BaseCheck):
+    """A check of the way in which an HTTP service starts, stops, or reports that it is ready."""
+
+    event: DeploymentEvent
+    judge: Callable[[Any, ScanSettings], Judgment]
+    """Judges the trials of the event, each of which has that event's kind of `DeploymentHistory`."""
+    compares_requests: bool = True
+
+
+def on_development_server(name: str) -> NotTested:
+    """Return the note that replaces a finding about the shutdown of a development server."""
+    explanation = f"the shutdown was not graceful, but `{name}` is a development server. Scan the one that you deploy"
+    return NotTested("development_server", explanation)
 
 
 class CheckErrors:

@@ -35,9 +35,12 @@ def built_in_checks() -> list[BaseCheck]:
 
 
 def select_checks(
-    kind: type[BaseCheck], extra: Sequence[BaseCheck] = (), only: Collection[str] = (), skip: Collection[str] = ()
+    kind: type[BaseCheck] | tuple[type[BaseCheck], ...],
+    extra: Sequence[BaseCheck] = (),
+    only: Collection[str] = (),
+    skip: Collection[str] = (),
 ) -> CheckSelection:
-    """Select among the built-in, the installed and the `extra` checks of one kind.
+    """Select among the built-in, the installed and the `extra` checks of some kinds.
 
     Raises:
         UsageError: A check cannot be loaded, a name is invalid, unknown or taken, or no check remains.

@@ -19,7 +19,7 @@ import dataclasses
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -30,11 +30,12 @@ from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
 from raftchaos.model.http_requests import split_origin
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
 from raftchaos.scan.cases import Gap
-from raftchaos.scan.check import Check, JobCheck
+from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks import invariant
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
+from raftchaos.scan.phases import ServicePhases
 from raftchaos.scan.plan import (
     ApplicationIgnored,
     PluginNotLoaded,
@@ -62,7 +63,6 @@ from raftchaos.scan.targets.http_service import (
 )
 from raftchaos.scan.targets.process import ScannedCommand
 from raftchaos.scan.tracer import now
-from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
 from raftchaos.scan.workloads.http.requests import HttpScanRequest, create_http_requests
@@ -103,7 +103,8 @@ class Scan:
         """The file with the output of the service. It is kept only if there are findings."""
         self._plan = plan
         self._replay = Replay.parse(plan.replay) if plan.replay else None
-        check_kind = Check if plan.worker is None else JobCheck
+        request_kinds = (Check, DeploymentCheck) if plan.has_requests else Check
+        check_kind = request_kinds if plan.worker is None else JobCheck
         self._selection = select_checks(check_kind, plan.extra_checks, plan.only_checks, plan.skipped_checks)
         if self._replay and not any(check.name == self._replay.check for check in self._selection.checks):
             raise UsageError(
@@ -193,9 +194,8 @@ class Scan:
                 # The start of pytest is a part of a test's set-up, which has its own limit.
                 startup_seconds = plan.start_timeout if self._suite is None else plan.settings.timeout_seconds
                 settings = dataclasses.replace(plan.settings, startup_seconds=startup_seconds)
-                result = await self._run_engine(
-                    session, RequestWorkload(named_session, service, settings, on_event), on_event
-                )
+                requests = RequestWorkload(named_session, service, settings, on_event)
+                result = await self._run_engine(session, self._service_phases(requests, on_event))
                 keeps_log = self._suite is None and service.target is not None and bool(result.findings)
             else:
                 assert command is not None, "a worker has a command"
@@ -204,7 +204,8 @@ class Scan:
                 await workload.prepare()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
-                result = await self._run_engine(session, workload, on_event)
+                engine = Engine(workload, self._selection.checks, plan.settings.budget_seconds, on_event, self._replay)
+                result = await self._run_engine(session, engine)
                 self.workload_error = workload.error
                 keeps_log = bool(result.findings) or result.stopped_by is not None
             if command is not None and keeps_log:
@@ -232,11 +233,15 @@ class Scan:
             service, requests=requests, skipped_requests=self.skipped_requests, verifier=self._verifier
         )
 
-    async def _run_engine(
-        self, session: ScanSession, workload: Workload[Any, Any, Any], on_event: Callable[[ScanEvent], None]
-    ) -> ScanResult:
+    def _service_phases(self, workload: RequestWorkload, on_event: Callable[[ScanEvent], None]) -> ServicePhases:
+        checks = self._selection.checks
+        if self._suite is not None and self._replay is None:  # Tests are not deployed.
+            checks = tuple(check for check in checks if isinstance(check, Check))
+        sequences = {request.name for request in with_unique_names(self._declared) if len(request.steps) > 1}
+        return ServicePhases(workload, checks, self._plan.settings.budget_seconds, on_event, self._replay, sequences)
+
+    async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
         """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""
-        engine = Engine(workload, self._selection.checks, self._plan.settings.budget_seconds, on_event, self._replay)
         trials = asyncio.create_task(engine.run())
         try:
             await asyncio.wait([trials])

@@ -13,7 +13,7 @@ from raftchaos.report.text import format_duration
 from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerTrialResult
-from raftchaos.scan.history.writes import BOOKKEEPING_WORDS, is_query, words_of
+from raftchaos.scan.history.writes import may_be_essential
 from raftchaos.scan.report.workers import queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
@@ -33,17 +33,13 @@ def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if write.was_repeated or not write.is_job_done:
         return None
     name = history.trial.call
-    essential_writes = list(filter(_may_be_essential, write.normal_writes))
+    essential_writes = list(filter(may_be_essential, write.normal_writes))
     if not write.is_awaited or write.has_written_elsewhere or name not in essential_writes:
         return _MAY_BE_BEST_EFFORT
     first_insert = next((other for other in essential_writes if other.upper().startswith("INSERT")), None)
-    if name != first_insert and any(map(_may_be_essential, write.stored_writes)):
+    if name != first_insert and any(map(may_be_essential, write.stored_writes)):
         return _MAY_BE_BEST_EFFORT
     return Weakness(Severity.HIGH, history)
-
-
-def _may_be_essential(name: str) -> bool:
-    return not is_query(name) and BOOKKEEPING_WORDS.isdisjoint(words_of(name))
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -48,6 +48,16 @@ def is_query(name: str) -> bool:
     return name.startswith("POST ") and not _QUERY_WORDS.isdisjoint(words_of(name.rpartition("/")[2]))
 
 
+def may_be_essential(name: str) -> bool:
+    """Return whether the name of a write suggests neither a query nor bookkeeping."""
+    return not is_query(name) and BOOKKEEPING_WORDS.isdisjoint(words_of(name))
+
+
+def resource_of(call: Call) -> tuple[str, str]:
+    """Return the dependency of a call, and its table or path. That is empty if the name has none, as in Redis."""
+    return (call.proxy, call.name.partition(" ")[2])
+
+
 def surely_writes(call: Call, profile: RequestProfile) -> bool:
     """Return whether a call writes. A statement shows that, whereas a POST may be a query."""
     if not traits_of(call.protocol).is_http:

@@ -14,7 +14,7 @@ from raftchaos.model.calls import AMQP_DELIVER_CALL, Call, CallKind, CallProtoco
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.history.jobs import WorkerFault, WorkerTrial
-from raftchaos.scan.history.writes import stored_writes
+from raftchaos.scan.history.writes import resource_of, stored_writes
 from raftchaos.scan.planning.learning import CallKey, call_key
 from raftchaos.scan.protocols import traits_of
 from raftchaos.scan.results import Dependency
@@ -169,16 +169,12 @@ class WorkerProfile:
 
 def find_job_writes(busy_calls: Iterable[Call], idle_calls: Iterable[Call]) -> list[CallKey]:
     """Return the writes to databases and HTTP services that jobs make. What the idle worker polls is their queue."""
-
-    def resource(call: Call) -> tuple[str, str]:
-        return (call.proxy, call.name.split(" ", 1)[-1])
-
-    polled = set(map(resource, idle_calls))
+    polled = set(map(resource_of, idle_calls))
     writes = []
     for call in stored_writes(busy_calls):
         traits = traits_of(call.protocol)
         can_be_rejected = call.kind is CallKind.WRITE and traits.error_reply is not None
-        if can_be_rejected and (traits.is_http or traits.is_database) and resource(call) not in polled:
+        if can_be_rejected and (traits.is_http or traits.is_database) and resource_of(call) not in polled:
             writes.append(call_key(call))
     return list(dict.fromkeys(writes))
 

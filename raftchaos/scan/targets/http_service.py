@@ -5,30 +5,59 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import AsyncIterator, Sequence
+from signal import Signals
 
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
 from raftchaos.scan.report.wording import describe_exit
+from raftchaos.scan.targets.development_servers import find_development_server
 from raftchaos.scan.targets.process import LoggedCommand, ScannedCommand
+from raftchaos.scan.targets.process_tree import command_lines
 from raftchaos.scan.workloads.http import readiness
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
 
 
 class RestartableService:
-    """The `Target` for a command that starts an HTTP service."""
+    """The `ServiceTarget` for a command that starts an HTTP service."""
 
     def __init__(self, command: ScannedCommand, requests: Sequence[HttpScanRequest], start_timeout: float) -> None:
         self._command = command
         self._requests = requests
         self._start_timeout = start_timeout
+        self._origins = list(dict.fromkeys(request.declared.origin for request in requests))
 
     def exit_code(self) -> int | None:
         return self._command.exit_code()
 
     async def restart(self) -> None:
         """Start the service again, and wait until it listens. If it never does, the next requests show that."""
-        origins = {request.declared.origin for request in self._requests}
         deadline = time.monotonic() + self._start_timeout
-        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(origins, deadline))
+        await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(self._origins, deadline))
+        self._expire_sessions()
+
+    async def start(self) -> None:
+        await self._command.start()
+        self._expire_sessions()
+
+    async def signal(self, number: Signals) -> None:
+        await self._command.signal(number)
+
+    async def has_ended(self) -> bool:
+        return await self._command.has_ended()
+
+    async def stop(self) -> None:
+        await self._command.stop()
+
+    async def kill(self) -> None:
+        await self._command.kill()
+
+    async def is_listening(self) -> bool:
+        return await readiness.is_listening(self._origins)
+
+    async def development_server(self) -> str:
+        header = await readiness.server_header(self._origins[0])
+        return find_development_server(header, command_lines(self._command.processes()))
+
+    def _expire_sessions(self) -> None:
         for request in self._requests:
             request.session.may_have_expired = True
 

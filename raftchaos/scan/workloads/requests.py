@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -24,6 +24,7 @@ from raftchaos.scan.planning.learning import Occurrence, RequestProfile
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shared_calls import is_represented, is_setup_represented
 from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
+from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
 from raftchaos.scan.procedures.request import ScanRequest
@@ -35,6 +36,7 @@ from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.tracer import Tracer, now
 from raftchaos.scan.workloads.base import Workload
+from raftchaos.scan.workloads.deployment import DeploymentWorkload
 
 _MAX_ATTEMPTS: Final = 3
 """How often a trial is run if its faults do not take effect, for example because a background call takes them."""
@@ -344,6 +346,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
                 self._health.fatal_dependencies.add(history.trial.dependency)
 
     # ---- The result
+
+    def deployment(self, sequences: Collection[str], stopped_by: Gap | None) -> DeploymentWorkload:
+        """Return the workload that continues with what this one has learned."""
+        service = DeployedService(self._requests, self.tracer, self._health, self._knowledge, self._service.warm_up)
+        return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
 
     def dependencies(self) -> tuple[Dependency, ...]:
         background_keys = sorted(self._knowledge.background.keys | self._knowledge.background_calls.keys())

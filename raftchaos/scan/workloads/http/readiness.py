@@ -78,6 +78,28 @@ async def wait_until_listening(origins: Iterable[str], deadline: float) -> str |
     return None
 
 
+async def is_listening(origins: Iterable[str]) -> bool:
+    """Return whether all origins accept connections."""
+    try:
+        async with asyncio.timeout(_RUNNING_CHECK_SECONDS):
+            return all([await _accepts_connection(URL(origin)) for origin in origins])
+    except TimeoutError:
+        return False
+
+
+async def server_header(origin: str) -> str:
+    """Return the header `Server` of a service, or an empty string if it sends none or does not respond."""
+    try:
+        async with (
+            asyncio.timeout(_RUNNING_CHECK_SECONDS),
+            http_session() as session,
+            session.options(origin, allow_redirects=False) as response,
+        ):
+            return response.headers.get("Server", "")
+    except (aiohttp.ClientError, TimeoutError):
+        return ""
+
+
 async def _accepts_connection(origin: URL) -> bool:
     assert origin.host is not None, "an origin has a host"
     assert origin.port is not None, "HTTP and HTTPS have default ports"

@@ -1,0 +1,55 @@
+"""The accepted work check: what status 202 has promised is finished or marked as failed, despite a restart."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import NotTested
+from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
+from raftchaos.scan.history.deployments import (
+    DeploymentEvent,
+    RestartHistory,
+)
+from raftchaos.scan.planning.deployments import SWEEP_FACTOR
+from raftchaos.scan.report.wording import request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+
+_MAY_RESUME_LATER: Final = NotTested(
+    "may_resume_later",
+    "the restarted service looked at the data, but did not finish the work yet. If it waits for a lease to end, "
+    "shorten that, or raise `--timeout`",
+)
+
+
+def judge(history: RestartHistory, settings: ScanSettings) -> Judgment:
+    if history.was_written:
+        return None
+    if history.development_server:
+        return on_development_server(history.development_server)
+    if history.was_looked_up:
+        return _MAY_RESUME_LATER
+    return Weakness(Severity.HIGH, history, history.trial.request, SWEEP_FACTOR * settings.recovery_seconds)
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    history: RestartHistory = finding.evidence
+    return Description(
+        title=f"A restart abandons accepted work: {without_backticks(finding.cause)}",
+        text=f"{request_label(history.trial.request)} got 202, which {history.last_write} normally follows. When the "
+        "service was restarted in between, the work was neither finished nor marked as failed within "
+        f"{format_duration(history.waited_seconds)}.",
+        fix="Finish accepted work before the process exits, or store it, and resume it or mark it as failed after a "
+        "start. If another program does that, accept the finding.",
+    )
+
+
+CHECK = DeploymentCheck(
+    name="accepted_work",
+    summary="Work that was accepted before a restart is finished or marked as failed.",
+    event=DeploymentEvent.RESTART,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,58 @@
+"""The readiness check: an endpoint that probes a dependency agrees with what the requests need."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.report.text import format_duration
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.history.deployments import (
+    DeploymentEvent,
+    ReadinessHistory,
+    reports_ready,
+)
+from raftchaos.scan.report.wording import describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+
+
+def judge(history: ReadinessHistory, settings: ScanSettings) -> Judgment:
+    is_ready = reports_ready(history.readiness)
+    if is_ready == history.outcome.is_good:
+        return None
+    if history.outcome.is_good != (history.trial.need is Need.OPTIONAL):
+        return Gap.NOT_REPRODUCED  # The request did not behave as it had in the matrix.
+    if is_ready:
+        return Weakness(Severity.MEDIUM, history, "stays_ready")
+    # Requests that were not scanned may need the dependency.
+    return Weakness(Severity.LOW, history, "needs_optional")
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    history: ReadinessHistory = finding.evidence
+    name = without_backticks(dependency.name)
+    readiness = f"{request_label(finding.site.request)} {describe_outcome(history.readiness)}"
+    request = f"{request_label(history.trial.request)} {describe_outcome(history.outcome)}"
+    if finding.cause == "needs_optional":
+        return Description(
+            title=f"The health check fails without {name}, which is optional",
+            text=f"With {name} down, {readiness}, although {request}, and no scanned request needs {name}.",
+            fix=f"Keep the status at 200 without {name}, or a load balancer takes all instances out at once. If other "
+            "requests need it, scan them too.",
+        )
+    return Description(
+        title=f"The health check passes while {name} is down",
+        text=f"With {name} down for {format_duration(history.waited_seconds)}, {request}. "
+        f"{request_label(finding.site.request)} calls {name} too, but still got {history.readiness.status}.",
+        fix=f"Answer with 503 when the call to {name} fails, since load balancers read only the status. If this "
+        "endpoint reports liveness, accept the finding.",
+    )
+
+
+CHECK = DeploymentCheck(
+    name="readiness",
+    summary="The readiness endpoint agrees with what the requests need.",
+    event=DeploymentEvent.READINESS,
+    judge=judge,
+    describe=describe,
+)

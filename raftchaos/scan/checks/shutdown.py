@@ -1,0 +1,55 @@
+"""The shutdown check: at the stop signal, the service answers its open requests, and then ends."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from raftchaos.model.api.scan_report import Severity
+from raftchaos.report.text import format_duration
+from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness, on_development_server
+from raftchaos.scan.history.deployments import (
+    DeploymentEvent,
+    StopHistory,
+)
+from raftchaos.scan.report.wording import describe_outcome, request_label
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+
+
+def judge(history: StopHistory, settings: ScanSettings) -> Judgment:
+    # Status 503 tells the client to try another instance.
+    is_answered = history.outcome.is_good or history.outcome.status == HTTPStatus.SERVICE_UNAVAILABLE
+    if is_answered and history.has_ended:
+        return None
+    if history.development_server:
+        return on_development_server(history.development_server)
+    if is_answered:
+        return Weakness(Severity.LOW, history, "keeps_running")
+    return Weakness(Severity.MEDIUM, history, "request_fails")
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    history: StopHistory = finding.evidence
+    if finding.cause == "keeps_running":
+        return Description(
+            title=f"The service does not end after {history.signal}",
+            text=f"It was still running {format_duration(history.grace_seconds)} after the signal, and was killed.",
+            fix="Exit once the open requests are answered: pools and timers may keep the process alive. If your "
+            "deployments differ, pass `--stop-signal` or `--stop-grace-period`.",
+        )
+    return Description(
+        title=f"Open requests fail at {history.signal}",
+        text=f"When the service got {history.signal} while {request_label(history.trial.request)} was waiting for a "
+        f"call, the request {describe_outcome(history.outcome)}.",
+        fix="At the signal, stop listening, wait for the open requests, and only then close clients and exit. If your "
+        "deployments send another signal, pass `--stop-signal`.",
+    )
+
+
+CHECK = DeploymentCheck(
+    name="shutdown",
+    summary="At the stop signal, the service answers its open requests, and ends in time.",
+    event=DeploymentEvent.STOP,
+    judge=judge,
+    describe=describe,
+)

@@ -1,0 +1,70 @@
+"""The startup check: a start during an outage does no lasting harm.
+
+The service may wait for the dependency, or exit so that its supervisor tries again, unless no request needs it.
+"""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.report.text import format_duration, format_names
+from raftchaos.scan.check import DeploymentCheck, Judgment, Weakness
+from raftchaos.scan.history.deployments import (
+    DeploymentEvent,
+    StartHistory,
+)
+from raftchaos.scan.planning.deployments import SWEEP_FACTOR
+from raftchaos.scan.report.wording import describe_exit, describe_outcome, request_label, without_backticks
+from raftchaos.scan.results import Dependency, Description, Finding
+from raftchaos.scan.settings import ScanSettings
+
+
+def judge(history: StartHistory, settings: ScanSettings) -> Judgment:
+    grace_seconds = SWEEP_FACTOR * settings.recovery_seconds
+    if history.wrong_responses:
+        return Weakness(Severity.HIGH, history, "wrong_state", grace_seconds)
+    if history.is_disconnected:
+        return Weakness(Severity.MEDIUM, history, "never_connects", grace_seconds)
+    if not history.came_up and history.trial.need is Need.OPTIONAL:
+        # Requests that were not scanned may need the dependency.
+        return Weakness(Severity.LOW, history, "needs_optional", settings.recovery_seconds)
+    return None
+
+
+def describe(finding: Finding, dependency: Dependency) -> Description:
+    history: StartHistory = finding.evidence
+    name = without_backticks(dependency.name)
+    if finding.cause == "needs_optional":
+        symptom = f"did not come up within {format_duration(history.outage_seconds)}"
+        if history.exit_code is not None:
+            symptom = describe_exit(history.exit_code)
+        return Description(
+            title=f"The service does not start without {name}, which is optional",
+            text=f"When it was started while {name} was down, the service {symptom}. Once it runs, the scanned "
+            f"requests work without {name}.",
+            fix=f"Connect to {name} at its first use, or in the background. If other requests need it, scan them too.",
+        )
+    title = f"No connection to {name} after a start without it"
+    symptom = "the service had still not connected to it"
+    if history.wrong_responses:
+        response = history.wrong_responses[0]
+        title = f"Wrong responses after a start without {name}"
+        difference = describe_outcome(response.outcome)
+        if response.paths:
+            difference = f"had other content ({without_backticks(format_names(response.paths))})"
+        symptom = f"{request_label(response.request)} still {difference}. A normal start cured that"
+    return Description(
+        title=title,
+        text=f"The service was started while {name} was down. {format_duration(history.waited_seconds)} after {name} "
+        f"was back, {symptom}.",
+        fix=f"If a call to {name} fails during the start, repeat it until it succeeds, or exit so that a supervisor "
+        "starts the service again.",
+    )
+
+
+CHECK = DeploymentCheck(
+    name="startup",
+    summary="A start during an outage leaves no wrong state, and needs no optional dependency.",
+    event=DeploymentEvent.START,
+    judge=judge,
+    describe=describe,
+)

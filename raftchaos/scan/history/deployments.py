@@ -1,0 +1,121 @@
+"""The trials of a deployment, and their histories. Times are in seconds."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from http import HTTPStatus
+
+from raftchaos.model.api.scan_report import Need
+from raftchaos.records.record import Finite, Integer, Record, Text, Texts, pack
+from raftchaos.scan.cases import Gap, Site
+from raftchaos.scan.history.outcomes import Outcome
+
+
+class DeploymentEvent(StrEnum):
+    """The kinds of trial, in the order in which they run."""
+
+    READINESS = "readiness"
+    """The readiness endpoint is asked while a dependency is down."""
+    START = "start"
+    """The service starts while a dependency is down."""
+    RESTART = "restart"
+    """The service is stopped and started after it has accepted work."""
+    STOP = "stop"
+    """The service is stopped while a request waits for a call."""
+
+
+class DeploymentTrial(Record, frozen=True):
+    """An event of a deployment. Its site identifies it, so a fix that changes the calls does not hide it."""
+
+    site: Site
+    request: Text
+    """The request that the trial observes. For readiness, it is one that uses the dependency."""
+    need: Need = Need.UNKNOWN
+    """Whether the service as a whole needs the site's dependency."""
+
+    @property
+    def name(self) -> str:
+        """The name under which results list the trial, such as "start without redis"."""
+        site = self.site
+        return f"{site.event} without {site.dependency}" if site.dependency else f"{site.event} during {self.request}"
+
+    @property
+    def key(self) -> bytes:
+        """A value that is equal for equal trials."""
+        return pack(self.site)
+
+    @property
+    def replay_key(self) -> bytes:
+        """The same as `key`."""
+        return self.key
+
+
+class DeploymentHistory(Record, frozen=True, kw_only=True):
+    """The part that the histories of all events share. It is the whole history if there is a gap."""
+
+    trial: DeploymentTrial
+    gap: Gap | None = None
+
+    @property
+    def took_effect(self) -> bool:
+        """Whether the event met what it was meant for."""
+        return self.gap is None
+
+
+class ReadinessHistory(DeploymentHistory, frozen=True, kw_only=True):
+    """The responses during an outage."""
+
+    readiness: Outcome
+    outcome: Outcome
+    """The outcome of the trial's request."""
+    waited_seconds: Finite
+
+
+class WrongResponse(Record, frozen=True):
+    """A response that stayed different from those before and after a normal start."""
+
+    request: Text
+    outcome: Outcome
+    paths: Texts = ()
+    """The paths of the values that differ, if the outcome is good."""
+
+
+class StartHistory(DeploymentHistory, frozen=True, kw_only=True):
+    """The course of a start during an outage, and the state after the outage."""
+
+    came_up: bool
+    """Whether the service responded during the outage."""
+    exit_code: Integer | None = None
+    outage_seconds: Finite
+    wrong_responses: tuple[WrongResponse, ...] = ()
+    is_disconnected: bool = False
+    """Whether the requests kept doing without the dependency, to which the service did not even connect."""
+    waited_seconds: Finite = 0.0
+
+
+class RestartHistory(DeploymentHistory, frozen=True, kw_only=True):
+    """The fate of work that was accepted right before a restart."""
+
+    last_write: Text
+    """The name of the write with which the work normally ends."""
+    was_written: bool
+    """Whether that write, or another to what the work had written to, followed the stop signal."""
+    was_looked_up: bool
+    """Whether the new instance made any call to what the work had written to."""
+    waited_seconds: Finite
+    development_server: Text = ""
+
+
+class StopHistory(DeploymentHistory, frozen=True, kw_only=True):
+    """The fate of a request, and of the service, after the stop signal."""
+
+    signal: Text
+    outcome: Outcome
+    has_ended: bool
+    grace_seconds: Finite
+    development_server: Text = ""
+
+
+def reports_ready(outcome: Outcome) -> bool:
+    """Return whether a load balancer would count a response as ready. It looks only at the status."""
+    return outcome.status is not None and outcome.status < HTTPStatus.BAD_REQUEST

@@ -1,0 +1,123 @@
+"""Plans the trials of a deployment from what the trials of the requests have shown."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from http import HTTPStatus
+from typing import Final
+
+from raftchaos.model.api.scan_report import Need
+from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
+from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
+from raftchaos.scan.history.writes import words_of
+from raftchaos.scan.planning import matrix
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.planning.learning import DistinctCall, RequestProfile
+from raftchaos.scan.planning.trials import Procedure
+from raftchaos.scan.protocols import traits_of
+
+SWEEP_FACTOR: Final = 6.0
+"""The multiple of the recovery time that a reproduction waits in addition. By default, it spans a timer of a minute."""
+_READINESS_NAMES: Final = frozenset({"ready", "readyz", "readiness"})
+_HEALTH_NAMES: Final = frozenset({"health", "healthz", "healthcheck"})
+"""Only its name shows what an endpoint is for. These stand for liveness if there is one for readiness, too."""
+_MAX_HOLD_SECONDS: Final = 0.5
+"""Even a JVM on a busy machine ends within this time, unless it waits for its requests."""
+
+_NOT_PROBED: Final = NotApplicable("not_probed", "the endpoint does not call the dependency")
+_PARTLY_NEEDED: Final = NotTested(
+    "partly_needed", "the other requests do not show whether the service is of use without the dependency"
+)
+_NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a single request, not a sequence, that calls a dependency")
+
+
+def plan_trials(
+    knowledge: Knowledge, dependencies: Sequence[str], sequences: Collection[str]
+) -> dict[Site, DeploymentTrial | Exemption]:
+    """Return the trial of each site in order, or the reason why it has none.
+
+    Args:
+        sequences: The requests that consist of several, of which a stopping service rightly refuses the later ones.
+    """
+    profiles = knowledge.working_profiles
+    if not profiles:
+        return {}
+    plans: dict[Site, DeploymentTrial | Exemption] = {}
+    for endpoint in _named(profiles, _READINESS_NAMES) or _named(profiles, _HEALTH_NAMES):
+        for dependency in dependencies:
+            site = Site(endpoint.name, dependency, event=DeploymentEvent.READINESS)
+            plans[site] = _plan_readiness(site, knowledge)
+    for dependency in dependencies:
+        site = Site(dependency=dependency, event=DeploymentEvent.START)
+        simplest = min(
+            profiles, key=lambda profile: (profile.may_use(dependency), is_health_check(profile), profile.writes)
+        )
+        plans[site] = DeploymentTrial(site, simplest.name, overall_need(dependency, knowledge))
+    for profile in profiles:
+        if profile.outcome.status == HTTPStatus.ACCEPTED:
+            site = Site(profile.name, event=DeploymentEvent.RESTART)
+            plans[site] = DeploymentTrial(site, profile.name)
+    site = Site(event=DeploymentEvent.STOP)
+    plans[site] = _NO_CALL_TO_HOLD
+    if candidates := [profile for profile in profiles if profile.calls and profile.name not in sequences]:
+        # The calls after the held one show whether the service closes its clients too early.
+        longest = max(candidates, key=lambda profile: (bool(_required_calls(profile, knowledge)), len(profile.calls)))
+        plans[site] = DeploymentTrial(site, longest.name)
+    return plans
+
+
+def _named(profiles: Sequence[RequestProfile], names: Collection[str]) -> list[RequestProfile]:
+    def last_segment(profile: RequestProfile) -> str:
+        return "".join(words_of(profile.name.partition("?")[0].rstrip("/").rpartition("/")[2]))
+
+    return [profile for profile in profiles if not profile.writes and last_segment(profile) in names]
+
+
+def is_health_check(profile: RequestProfile) -> bool:
+    """Return whether a request reports on the service, rather than doing its work."""
+    return bool(_named([profile], _READINESS_NAMES | _HEALTH_NAMES))
+
+
+def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemption:
+    if not knowledge.profiles[site.request].may_use(site.dependency):
+        return _NOT_PROBED
+    need = overall_need(site.dependency, knowledge)
+    if need is Need.UNKNOWN:
+        return _PARTLY_NEEDED
+    user = next(profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency))
+    return DeploymentTrial(site, user.name, need)
+
+
+def _working_requests(knowledge: Knowledge) -> list[RequestProfile]:
+    return [profile for profile in knowledge.working_profiles if profile.all_calls and not is_health_check(profile)]
+
+
+def _need(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Need:
+    return matrix.needs(profile, [dependency], knowledge)[0].need
+
+
+def overall_need(dependency: str, knowledge: Knowledge) -> Need:
+    """Return whether a dependency is required or optional for the whole service, or else `Need.UNKNOWN`.
+
+    A service that loses one of its providers is still of use. So all requests that call anything must require the
+    dependency or, if it is a database, all that call it.
+    """
+    profiles = _working_requests(knowledge)
+    needs = {_need(profile, dependency, knowledge) for profile in profiles}
+    if needs - {Need.UNUSED} == {Need.OPTIONAL}:
+        return Need.OPTIONAL
+    if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
+        needs.discard(Need.UNUSED)
+    return Need.REQUIRED if needs == {Need.REQUIRED} else Need.UNKNOWN
+
+
+def _required_calls(profile: RequestProfile, knowledge: Knowledge) -> list[DistinctCall]:
+    return [call for call in profile.calls if _need(profile, call.dependency, knowledge) is Need.REQUIRED]
+
+
+def call_to_hold(profile: RequestProfile, knowledge: Knowledge) -> tuple[DistinctCall, float]:
+    """Return an early call for which a request waits, and the seconds for which it can be held without a timeout."""
+    call = (_required_calls(profile, knowledge) or profile.calls)[0]
+    past_trials = knowledge.past_trials(profile.name, call.dependency)
+    held = (past for past in past_trials if past.trial.procedure is Procedure.HOLD and past.trial.call == call.name)
+    return call, min([_MAX_HOLD_SECONDS, *(past.seconds / 2 for past in held)])

@@ -1,0 +1,30 @@
+"""Asks the readiness endpoint while a dependency is down."""
+
+from __future__ import annotations
+
+from raftchaos.model.api.scan_report import Need
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, ReadinessHistory, reports_ready
+from raftchaos.scan.planning import faults
+from raftchaos.scan.procedures.deployment.service import RESEND_PAUSE_SECONDS, DeployedService
+from raftchaos.scan.tracer import now
+
+
+async def ask_during_outage(service: DeployedService, trial: DeploymentTrial) -> DeploymentHistory:
+    """Run the trial. An endpoint may tolerate a few failures, so it has the recovery time to report a required one."""
+    endpoint = trial.site.request
+    tracer = service.tracer
+    await service.ensure_working(endpoint, trial.request)
+    outage = faults.outage(service.knowledge.profiles[endpoint], [trial.site.dependency])
+    service.health.note_faults(outage)
+    (fault,) = await tracer.inject(outage.faults)
+    started_at = now()
+    limit = service.knowledge.settings.recovery_seconds if trial.need is Need.REQUIRED else 0.0
+    while reports_ready(readiness := await service.send(endpoint)) and now() - started_at < limit:
+        await tracer.watch(RESEND_PAUSE_SECONDS)
+    waited_seconds = now() - started_at
+    outcome = await service.send(trial.request, service.knowledge.profiles[trial.request].patience_seconds)
+    await tracer.revert_all()
+    if not tracer.has_had_effect(fault):
+        return DeploymentHistory(trial=trial, gap=Gap.CALL_NOT_HIT)
+    return ReadinessHistory(trial=trial, readiness=readiness, outcome=outcome, waited_seconds=waited_seconds)

@@ -1,0 +1,49 @@
+"""A service that trials may leave stopped. Starts are slow, so it is started only when a trial needs it."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.procedures.health import Health
+from raftchaos.scan.procedures.in_flight import Sends
+from raftchaos.scan.procedures.learn import WarmUp
+from raftchaos.scan.procedures.request import ScanRequest
+from raftchaos.scan.tracer import Tracer
+
+RESEND_PAUSE_SECONDS: Final = 0.25
+"""The pause before a request is sent again, which keeps the scan from being a load."""
+
+
+@dataclass
+class DeployedService:
+    """The requests of a service, and what their trials have taught the scan."""
+
+    requests: Mapping[str, ScanRequest]
+    tracer: Tracer
+    health: Health
+    knowledge: Knowledge
+    warm_up: WarmUp
+    needs_start: bool = False
+    """Whether a trial has left the service stopped, or in a doubtful state."""
+
+    async def ensure_working(self, *names: str) -> None:
+        """Make sure that these requests work, by a normal start if necessary. Raise `ScanStopped` if that fails."""
+        if self.needs_start:
+            self.needs_start = False
+            await self.health.restart()
+            await self.health.wait_for_start(names)
+        await self.health.ensure(names)
+
+    async def send(self, name: str, timeout: float | None = None) -> Outcome:
+        """Send a request once. By default, it may take as long as the timeout check allows."""
+        if timeout is None:
+            timeout = self.knowledge.settings.timeout_seconds + self.knowledge.profiles[name].seconds
+        async with Sends(self.tracer) as sends:
+            send = sends.start(self.requests[name], timeout)
+            await sends.wait([send], math.inf)
+        return send.response().outcome

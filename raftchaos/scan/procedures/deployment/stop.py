@@ -1,0 +1,171 @@
+"""Stops the service while a request waits for a call, or while it does work that it has accepted."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.model.calls import Call
+from raftchaos.scan.cases import Gap
+from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory
+from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
+from raftchaos.scan.planning import faults
+from raftchaos.scan.planning.deployments import call_to_hold
+from raftchaos.scan.planning.learning import SETUP_KINDS, call_key
+from raftchaos.scan.procedures.deployment.service import DeployedService
+from raftchaos.scan.procedures.in_flight import Send, Sends
+from raftchaos.scan.procedures.shutdown import finish_shutdown
+from raftchaos.scan.targets.base import ServiceTarget
+from raftchaos.scan.tracer import now
+
+_MAX_WORK_SECONDS: Final = 5.0
+"""How long the writes that follow a response are watched."""
+_HEARTBEAT_SHARE: Final = 0.25
+"""A write in this last part of such a time without requests is taken for a periodic one."""
+_MAX_SIGNAL_DELAY_SECONDS: Final = 0.3
+"""The time in which accepted work begins, and makes the write that marks it as running."""
+
+
+class _AcceptedWork(NamedTuple):
+    """The writes of a request, including those that follow its response."""
+
+    writes: Sequence[Call]
+    seconds: float
+    """The time from the response to the last write."""
+
+    def is_finished_by(self, writes: Sequence[Call]) -> bool:
+        """Return whether the last write is among these as often as usual."""
+        key = call_key(self.writes[-1])
+        return [*map(call_key, writes)].count(key) >= [*map(call_key, self.writes)].count(key)
+
+
+class StopProcedure:
+    """Runs the trials that send the stop signal, and their controls."""
+
+    def __init__(self, service: DeployedService, target: ServiceTarget) -> None:
+        self._service = service
+        self._target = target
+        self._tracer = service.tracer
+        self._knowledge = service.knowledge
+        self._settings = service.knowledge.settings
+        self._work: dict[str, _AcceptedWork | None] = {}
+
+    # ---- A request in flight
+
+    async def stop_during_request(self, trial: DeploymentTrial) -> DeploymentHistory:
+        """Hold a call, send the signal, release the call, and wait for the response and the end of the service."""
+        await self._service.ensure_working(trial.request)
+        development_server = await self._target.development_server()
+        grace_seconds = self._settings.stop_grace_seconds
+        async with Sends(self._tracer) as sends:
+            send = await self._send_with_held_call(trial, sends, sends_signal=True)
+            if send is None:
+                return DeploymentHistory(trial=trial, gap=Gap.CALL_NOT_HIT)
+            has_ended = await finish_shutdown(self._target, self._tracer, grace_seconds)
+            await sends.wait([send], math.inf)
+        return StopHistory(
+            trial=trial,
+            signal=self._settings.stop_signal.name,
+            outcome=send.response().outcome,
+            has_ended=has_ended,
+            grace_seconds=grace_seconds,
+            development_server=development_server,
+        )
+
+    async def survives_held_call(self, trial: DeploymentTrial) -> bool:
+        """Return whether the request succeeds if its call is held in the same way, but there is no signal."""
+        await self._service.ensure_working(trial.request)
+        async with Sends(self._tracer) as sends:
+            send = await self._send_with_held_call(trial, sends, sends_signal=False)
+            await sends.wait(sends.started, math.inf)
+        return send is not None and send.response().outcome.is_good
+
+    async def _send_with_held_call(self, trial: DeploymentTrial, sends: Sends, *, sends_signal: bool) -> Send | None:
+        """Return the send once its call has been released, or None if it did not wait for the call."""
+        tracer = self._tracer
+        profile = self._knowledge.profiles[trial.request]
+        call, hold_seconds = call_to_hold(profile, self._knowledge)
+        (fault,) = await tracer.inject([faults.fault_at(call, "blackhole", {})])
+        timeout = self._settings.stop_grace_seconds + self._settings.timeout_seconds
+        send = sends.start(self._service.requests[trial.request], timeout)
+        is_held = await tracer.wait_until(
+            lambda: bool(profile.own_calls(tracer.calls_affected_by(fault), self._knowledge.background)),
+            profile.patience_seconds,
+        )
+        # If a poller has made the call, the service must still have time to accept the request.
+        await tracer.watch(min(2 * profile.seconds, hold_seconds / 2))
+        is_waiting = is_held and not send.has_ended
+        if is_waiting and sends_signal:
+            await self._signal()
+        await sends.wait([send], hold_seconds)
+        await tracer.revert_all()
+        return send if is_waiting else None
+
+    async def _signal(self) -> None:
+        self._service.needs_start = True
+        await self._target.signal(self._settings.stop_signal)
+
+    # ---- Accepted work
+
+    async def restart_during_work(self, trial: DeploymentTrial, grace_seconds: float) -> DeploymentHistory:
+        """Restart the service between a response and the last write that follows it, and wait for some write."""
+        tracer = self._tracer
+        if trial.request not in self._work or self._service.needs_start:
+            self._work[trial.request] = await self._observe_work(trial.request)
+        work = self._work[trial.request]
+        if work is None:
+            return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
+        development_server = await self._target.development_server()
+        sent_at = now()
+        if not (await self._service.send(trial.request)).is_good:
+            return DeploymentHistory(trial=trial, gap=Gap.CALL_NOT_HIT)
+        await tracer.watch(min(work.seconds / 2, _MAX_SIGNAL_DELAY_SECONDS))
+        signaled_at = now()
+        await self._signal()
+        await finish_shutdown(self._target, tracer, self._settings.stop_grace_seconds)
+        restarted_at = now()
+        await tracer.refresh()
+        resources = set(map(resource_of, work.writes))
+
+        def was_written() -> bool:
+            return not resources.isdisjoint(map(resource_of, self._writes_since(signaled_at)))
+
+        if not was_written():
+            if work.is_finished_by(self._writes_since(sent_at)):
+                return DeploymentHistory(trial=trial, gap=Gap.NO_LATER_WRITE)
+            await self._service.health.restart()
+            await tracer.wait_until(was_written, self._settings.recovery_seconds + grace_seconds)
+        later_calls = [call for call in tracer.calls_since(restarted_at) if call.kind not in SETUP_KINDS]
+        return RestartHistory(
+            trial=trial,
+            last_write=work.writes[-1].name,
+            was_written=was_written(),
+            was_looked_up=not resources.isdisjoint(map(resource_of, later_calls)),
+            waited_seconds=now() - restarted_at,
+            development_server=development_server,
+        )
+
+    async def finishes_work(self, history: RestartHistory) -> bool:
+        """Return whether the same write follows the response again if there is no restart."""
+        work = await self._observe_work(history.trial.request)
+        return work is not None and work.writes[-1].name == history.last_write
+
+    async def _observe_work(self, name: str) -> _AcceptedWork | None:
+        """Send a request, and return its writes, or None if none follows the response."""
+        await self._service.ensure_working(name)
+        work_seconds = min(_MAX_WORK_SECONDS, self._settings.recovery_seconds)
+        await self._tracer.watch(work_seconds)  # The work of earlier sends ends meanwhile.
+        heartbeats = set(map(resource_of, self._writes_since(now() - _HEARTBEAT_SHARE * work_seconds)))
+        sent_at = now()
+        await self._service.send(name)
+        responded_at = now()
+        await self._tracer.watch(work_seconds)
+        writes = [write for write in self._writes_since(sent_at) if resource_of(write) not in heartbeats]
+        if not writes or writes[-1].started_at <= responded_at:
+            return None
+        return _AcceptedWork(writes, writes[-1].started_at - responded_at)
+
+    def _writes_since(self, start: float) -> list[Call]:
+        """Return the stored writes, without those whose names suggest that they may be lost."""
+        return [write for write in stored_writes(self._tracer.calls_since(start)) if may_be_essential(write.name)]

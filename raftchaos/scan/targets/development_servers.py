@@ -1,0 +1,26 @@
+"""Recognizes the servers that are not meant for production, and whose shutdown therefore says nothing about it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from pathlib import PurePath
+from typing import Final
+
+_PRODUCTS: Final = ("Werkzeug", "WSGIServer", "BaseHTTP", "SimpleHTTP", "WEBrick")
+_COMMANDS: Final = (
+    *("manage runserver", "flask run", "fastapi dev", "uvicorn --reload", "php -S", "artisan serve"),
+    *("next dev", "nuxt dev", "node vite", "node nodemon", "node --watch", "tsx watch", "dotnet watch"),
+)
+
+
+def find_development_server(server_header: str, command_lines: Iterable[Sequence[str]]) -> str:
+    """Return the name of the server that an HTTP header `Server` or a process reveals, or an empty string."""
+    product = server_header.partition("/")[0]
+    if product in _PRODUCTS:
+        return product
+    for arguments in command_lines:
+        words = {PurePath(argument).stem for argument in arguments}
+        for command in _COMMANDS:
+            if words.issuperset(command.split()):
+                return command
+    return ""

@@ -1,0 +1,92 @@
+"""The workload of a deployment, which follows that of the requests: readiness, starts and stops."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final
+
+from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
+from raftchaos.scan.check import DeploymentCheck, Judgment
+from raftchaos.scan.history.deployments import (
+    DeploymentEvent,
+    DeploymentHistory,
+    DeploymentTrial,
+    RestartHistory,
+    StopHistory,
+)
+from raftchaos.scan.planning.deployments import plan_trials
+from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
+from raftchaos.scan.procedures.deployment.service import DeployedService
+from raftchaos.scan.procedures.deployment.start import StartProcedure
+from raftchaos.scan.procedures.deployment.stop import StopProcedure
+from raftchaos.scan.targets.base import ServiceTarget, Target
+from raftchaos.scan.workloads.base import Workload
+
+_OTHER_EVENT: Final = NotApplicable("other_event", "the check tests another part of a deployment")
+_NOT_STARTED: Final = NotTested("not_started", "the scan did not start the service. Put its command after `--`")
+
+
+class DeploymentWorkload(Workload[DeploymentCheck, DeploymentTrial, DeploymentHistory]):
+    """The events of a deployment. Each is a site.
+
+    Args:
+        sequences: The names of the requests that consist of several.
+        stopped_by: The reason why no trial can run any more, if the scan has already ended.
+    """
+
+    def __init__(
+        self, service: DeployedService, target: Target | None, sequences: Collection[str], stopped_by: Gap | None
+    ) -> None:
+        self.tracer = service.tracer
+        self._service = service
+        self._stopped_by = stopped_by
+        self._plans = plan_trials(service.knowledge, sorted(self.tracer.clients), sequences)
+        if isinstance(target, ServiceTarget):
+            self._start = StartProcedure(service, target)
+            self._stop = StopProcedure(service, target)
+        else:
+            self._plans |= {site: _NOT_STARTED for site in self._plans if site.event != DeploymentEvent.READINESS}
+
+    async def learn(self) -> None:
+        if self._stopped_by is not None:
+            raise ScanStopped(self._stopped_by)
+
+    def sites(self) -> Iterable[Site]:
+        return self._plans
+
+    def plan(self, check: DeploymentCheck, site: Site) -> Iterable[DeploymentTrial | Exemption]:
+        return [self._plans[site] if site.event == check.event else _OTHER_EVENT]
+
+    def attempts_allowed(self, trial: DeploymentTrial) -> int:
+        """Allow a second attempt, which knows the values that any start changes, or may have more luck in timing."""
+        return 2
+
+    async def run(self, batch: Sequence[DeploymentTrial]) -> Sequence[DeploymentHistory]:
+        return [await self._run(trial, 0.0) for trial in batch]
+
+    async def _run(self, trial: DeploymentTrial, grace_seconds: float) -> DeploymentHistory:
+        match DeploymentEvent(trial.site.event):
+            case DeploymentEvent.READINESS:
+                return await ask_during_outage(self._service, trial)
+            case DeploymentEvent.START:
+                return await self._start.run(trial, grace_seconds)
+            case DeploymentEvent.RESTART:
+                return await self._stop.restart_during_work(trial, grace_seconds)
+            case DeploymentEvent.STOP:
+                return await self._stop.stop_during_request(trial)
+
+    def judge(self, check: DeploymentCheck, history: DeploymentHistory) -> Judgment:
+        if history.trial.site.event != check.event:
+            return _OTHER_EVENT
+        return history.gap or check.judge(history, self._service.knowledge.settings)
+
+    async def passes_control(self, history: DeploymentHistory) -> bool:
+        if isinstance(history, StopHistory):
+            return await self._stop.survives_held_call(history.trial)
+        if isinstance(history, RestartHistory):
+            return await self._stop.finishes_work(history)
+        await self._service.ensure_working(history.trial.request)
+        return True
+
+    async def repeat(self, history: DeploymentHistory, grace_seconds: float) -> DeploymentHistory:
+        return await self._run(history.trial, grace_seconds)
