@@ -157,14 +157,13 @@ class WorkerSchedule(NamedTuple):
 
 
 @dataclass(frozen=True)
-class WorkerProfile:
-    """The behavior of a worker without faults."""
+class DependencyUse:
+    """The ways in which a worker uses its dependencies without faults."""
 
-    speed: WorkerSpeed
-    protocols: Mapping[str, str]
-    """The protocol of each dependency, by its name."""
-    job_writes: Collection[CallKey]
-    subscriptions: Collection[CallKey]
+    job_writes: Collection[CallKey] = ()
+    subscriptions: Collection[CallKey] = ()
+    unused_while_idle: Collection[str] = ()
+    """The dependencies to which the idle worker has no connection."""
 
 
 def find_job_writes(busy_calls: Iterable[Call], idle_calls: Iterable[Call]) -> list[CallKey]:
@@ -183,13 +182,12 @@ def plan_trials(
     dependencies: Sequence[Dependency],
     calls: Sequence[Call],
     settings: WorkerSettings,
-    job_writes: Collection[CallKey] = (),
+    use: DependencyUse,
 ) -> WorkerSchedule:
     """Return the trials that the settings select.
 
     Args:
-        calls: The calls that the worker made while it did jobs without faults, and its subscriptions.
-        job_writes: The result of `find_job_writes`.
+        calls: The calls that the worker made while it did jobs without faults.
     """
     trials: list[WorkerTrial] = []
     impossible: dict[Site, Gap] = {}
@@ -197,11 +195,11 @@ def plan_trials(
     for dependency in dependencies:
         name = dependency.name
         own_calls = [call for call in calls if call.proxy == name]
-        if not own_calls:
+        if not own_calls and not any(key[0] == name for key in use.subscriptions):
             impossible[Site(dependency=name)] = Gap.UNUSED_BY_JOBS
             continue
         lost_replies = _lost_reply_trials(name, own_calls)
-        failed_writes = [WorkerTrial(WorkerFault.FAILED_WRITE, *key) for key in job_writes if key[0] == name]
+        failed_writes = [WorkerTrial(WorkerFault.FAILED_WRITE, *key) for key in use.job_writes if key[0] == name]
         trials += [*_trials_at(dependency, lost_replies), *failed_writes]
         for call_trials in (lost_replies, failed_writes):
             left_out += list(filter(settings.selects, call_trials))[_MAX_CALLS_PER_FAULT:]
@@ -209,6 +207,9 @@ def plan_trials(
         traits = traits_of(dependency.protocol)
         if settings.selects(demotion) and traits.unreadable is not None and not traits.is_http:
             impossible[demotion.site] = traits.unreadable
+    trials = [
+        trial for trial in trials if not (_needs_idle_connection(trial) and trial.dependency in use.unused_while_idle)
+    ]
     trials += [WorkerTrial(WorkerFault.STOP), WorkerTrial(WorkerFault.KILL)]
     trials.sort(key=lambda trial: list(WorkerFault).index(trial.fault))
     return WorkerSchedule(
@@ -216,6 +217,10 @@ def plan_trials(
         impossible={trial.site: Gap.TOO_MANY_CALLS for trial in left_out} | impossible,
         unselected=tuple(trial for trial in trials if not settings.selects(trial)),
     )
+
+
+def _needs_idle_connection(trial: WorkerTrial) -> bool:
+    return trial.is_idle and trial.fault in (WorkerFault.RESTART, WorkerFault.HALF_OPEN)
 
 
 def _trials_at(dependency: Dependency, lost_replies: Sequence[WorkerTrial]) -> list[WorkerTrial]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -22,7 +22,14 @@ from raftchaos.scan.history.jobs import (
     WorkerTrialResult,
 )
 from raftchaos.scan.planning import worker_trials
-from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, RESTART_SECONDS, JobPhase, WorkerProfile
+from raftchaos.scan.planning.worker_trials import (
+    MAX_BACKLOG,
+    MIN_BACKLOG,
+    RESTART_SECONDS,
+    DependencyUse,
+    JobPhase,
+    WorkerSpeed,
+)
 from raftchaos.scan.procedures.job_write import fail_write
 from raftchaos.scan.procedures.shutdown import finish_shutdown
 from raftchaos.scan.procedures.worker import Worker, now
@@ -63,15 +70,23 @@ class Recovery(NamedTuple):
 
 
 class WorkerTrialRunner:
-    """Runs trials, one at a time."""
+    """Runs trials, one at a time. `protocols` has the protocol of each dependency by its name."""
 
     def __init__(
-        self, worker: Worker, tracer: Tracer, profile: WorkerProfile, settings: ScanSettings, recovery_seconds: float
+        self,
+        worker: Worker,
+        tracer: Tracer,
+        speed: WorkerSpeed,
+        protocols: Mapping[str, str],
+        use: DependencyUse,
+        settings: ScanSettings,
+        recovery_seconds: float,
     ) -> None:
         self._worker = worker
         self._tracer = tracer
-        self._profile = profile
-        self._speed = profile.speed
+        self._use = use
+        self._speed = speed
+        self._protocols = protocols
         self._settings = settings
         self._recovery_seconds = recovery_seconds
         self._throttle_seconds = 0.0
@@ -107,7 +122,7 @@ class WorkerTrialRunner:
         worker = self._worker
         await self._tracer.revert(self._throttles)
         if self._throttle_seconds:
-            throttles = (worker_trials.throttle(name, self._throttle_seconds) for name in self._profile.protocols)
+            throttles = (worker_trials.throttle(name, self._throttle_seconds) for name in self._protocols)
             self._throttles = await self._tracer.inject(throttles)
         first_number = worker.next_number
         await worker.enqueue(size)
@@ -124,7 +139,7 @@ class WorkerTrialRunner:
         self._may_have_missed_jobs = trial.fault in (WorkerFault.STOP, WorkerFault.KILL, WorkerFault.LOST_REPLY)
         self._was_overdue = False
         failed_write = None
-        faults = worker_trials.trial_faults(trial, self._profile.protocols.get(trial.dependency, ""))
+        faults = worker_trials.trial_faults(trial, self._protocols.get(trial.dependency, ""))
         if trial.fault is WorkerFault.HALF_OPEN:
             # Reverting the fault resets the connections, which would free a worker that waits forever.
             injected = await self._inject(faults)
@@ -132,7 +147,7 @@ class WorkerTrialRunner:
             await self._tracer.revert_all()
             injections = self._count_effects(injected)
         elif trial.fault is WorkerFault.FAILED_WRITE:
-            failed_write = await fail_write(self._worker, self._tracer, trial, faults, self._profile.job_writes)
+            failed_write = await fail_write(self._worker, self._tracer, trial, faults, self._use.job_writes)
             injections = int(failed_write is not None)
             recovery = await self.wait_for_recovery(self._first_number)
         else:
@@ -420,7 +435,7 @@ class WorkerTrialRunner:
 
     async def _wait_for_subscriptions(self, dependency: str) -> tuple[str, ...] | None:
         """Return the names of the subscriptions that do not return, or None if there are none or the worker exits."""
-        expected = {key for key in self._profile.subscriptions if key[0] == dependency}
+        expected = {key for key in self._use.subscriptions if key[0] == dependency}
 
         def missing() -> tuple[str, ...]:
             return tuple(sorted(name for _, name in expected - self._tracer.background.subscriptions.keys()))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from raftchaos.jobs.errors import JobLedgerError, JobsNotCounted
@@ -13,6 +13,7 @@ from raftchaos.model.reasons.probe_failure_text import describe_failure
 from raftchaos.model.state.probe_failures import CompletionsUnreadable
 from raftchaos.scan.cases import Gap, ScanStopped
 from raftchaos.scan.plan import ScanNotStarted, StartProblem
+from raftchaos.scan.planning.learning import CallKey
 from raftchaos.scan.planning.worker_trials import MIN_BACKLOG, QUIET_SECONDS, WorkerSpeed
 from raftchaos.scan.report.wording import describe_exit
 from raftchaos.scan.targets.base import WorkerTarget
@@ -146,12 +147,15 @@ class Worker:
         await self.command.start()
         self._ready_at = now() + self._startup_seconds
 
-    async def replace(self) -> None:
+    async def replace(self, subscriptions: Collection[CallKey]) -> None:
         """Start a new worker, and wait until it does a job. Raises `ScanStopped` if it does not."""
         await self.command.start()
+        timeout = max(self._start_timeout, self._recovery_seconds)
+        await self.poll()
+        # A job that is published before the worker has subscribed may never reach it.
+        await self.wait_until(lambda: self._tracer.background.subscriptions.keys() >= set(subscriptions), timeout)
         first_number = self.next_number
         await self.enqueue(1)
-        timeout = max(self._start_timeout, self._recovery_seconds)
         if not await self.wait_until(lambda: self.done_count(first_number) > 0, timeout):
             raise ScanStopped(Gap.SERVICE_DOWN)
 

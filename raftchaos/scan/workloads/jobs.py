@@ -13,7 +13,7 @@ from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import RaftchaosError, UsageError
 from raftchaos.jobs.errors import JobLedgerError
 from raftchaos.jobs.tracker import JobTracker
-from raftchaos.model.calls import CallKind
+from raftchaos.model.calls import Call, CallOutcome
 from raftchaos.scan.cases import Gap, ScanStopped, Site
 from raftchaos.scan.check import JobCheck, Judgment
 from raftchaos.scan.history.jobs import (
@@ -27,7 +27,7 @@ from raftchaos.scan.history.jobs import (
 from raftchaos.scan.plan import ScanPlan
 from raftchaos.scan.planning.worker_trials import (
     QUIET_SECONDS,
-    WorkerProfile,
+    DependencyUse,
     WorkerSchedule,
     find_job_writes,
     plan_trials,
@@ -100,26 +100,34 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         await self.tracer.refresh()
         dependencies = self.dependencies()
         calls = self.tracer.calls_since(0.0)
-        busy_subscriptions = self.tracer.background.subscriptions
-        await self.tracer.watch(_ACKNOWLEDGMENT_SECONDS)
-        self.tracer.forget()
-        await self.tracer.watch(QUIET_SECONDS)
-        job_writes = find_job_writes(calls, self.tracer.calls_since(0.0))
-        subscriptions = {
-            key: call
-            for key, call in self.tracer.background.subscriptions.items()
-            if key in busy_subscriptions and call.kind is not CallKind.BLOCKING
-        }
-        calls += subscriptions.values()
-        self.has_seen_calls = bool(calls)
-        schedule = plan_trials(dependencies, calls, self._settings, job_writes)
-        if calls:
+        use = await self._watch_idle_worker(calls)
+        self._subscriptions = use.subscriptions
+        self.has_seen_calls = bool(calls or use.subscriptions)
+        schedule = plan_trials(dependencies, calls, self._settings, use)
+        if self.has_seen_calls:
             _check_selection(self._settings.selection, schedule)
         self._plans = {**{trial.site: trial for trial in schedule.trials}, **schedule.impossible}
         protocols = {dependency.name: dependency.protocol for dependency in dependencies}
-        profile = WorkerProfile(self._speed, protocols, job_writes, subscriptions.keys())
         self._runner = WorkerTrialRunner(
-            self._worker, self.tracer, profile, self._scan_settings, self._settings.recovery_seconds
+            self._worker, self.tracer, self._speed, protocols, use, self._scan_settings, self._settings.recovery_seconds
+        )
+
+    async def _watch_idle_worker(self, busy_calls: Sequence[Call]) -> DependencyUse:
+        tracer = self.tracer
+        busy_subscriptions = tracer.background.subscriptions
+        await tracer.watch(_ACKNOWLEDGMENT_SECONDS)
+        tracer.forget()
+        await tracer.watch(QUIET_SECONDS)
+        idle_calls = tracer.calls_since(0.0)
+        uncalled = tracer.clients.keys() - {call.proxy for call in idle_calls}
+        return DependencyUse(
+            job_writes=find_job_writes(busy_calls, idle_calls),
+            subscriptions=[
+                key
+                for key, call in tracer.background.subscriptions.items()
+                if key in busy_subscriptions and call.outcome is CallOutcome.ANSWERED  # A blocking fetch is pending.
+            ],
+            unused_while_idle=[name for name in uncalled if not tracer.count_open_connections(name)],
         )
 
     async def learn(self) -> None:
@@ -187,7 +195,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         """
         worker = self._worker
         result, numbers = self._finished[-1]
-        await worker.replace()
+        await worker.replace(self._subscriptions)
         if result.worker is WorkerState.STALLED:
             await worker.wait_until(lambda: not worker.ledger.backlog(numbers))
 
