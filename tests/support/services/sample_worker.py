@@ -13,6 +13,11 @@ and now and then while it is idle. The other modes each have one weakness:
 - `pops`: it deletes a job when it fetches it, and spends most of its time between jobs.
 - `pops-two-queues`: the same, and nearly all of its fetches go to a second queue, which is empty.
 - `naps`: it deletes a job when it fetches it, and sleeps after each one for much longer than the job took.
+- `stalls-when-idle`: it stalls, but only at an error that comes while it waits for jobs.
+- `backs-off`: it reconnects only after several seconds.
+- `drops-webhook`: it ignores a failed POST to the variable `WEBHOOK_URL`, which jobs make if it is set.
+- `subscribes-once`: it does not renew a subscription, unlike the sound mode `subscribes`.
+- `catches-up`: after an error, it looks for jobs only until it has found none for a second.
 """
 
 from __future__ import annotations
@@ -22,7 +27,9 @@ import os
 import sys
 import threading
 import time
+import urllib.request
 from pathlib import Path
+from typing import Any
 
 from redis import Redis, RedisError
 from redis.backoff import NoBackoff
@@ -35,6 +42,7 @@ _JOB_WITH_EXTRA_CALL = 6
 _FETCH_SECONDS = 1
 _TIMEOUT_SECONDS = 3.0
 _RECONNECT_SECONDS = 0.1
+_BACKOFF_SECONDS = 9.0
 _EMPTY_QUEUE_POLL_SECONDS = 0.002
 
 
@@ -60,8 +68,29 @@ def produce(port: int, queue: str) -> None:
             print("ok", flush=True)
 
 
-def consume(redis: Redis, queue: str, *, strands_jobs: bool) -> None:
+def call_webhook(mode: str) -> None:
+    try:
+        if url := os.environ.get("WEBHOOK_URL"):
+            urllib.request.urlopen(url, b"{}", _TIMEOUT_SECONDS).close()
+    except OSError:
+        if mode != "drops-webhook":
+            raise
+
+
+def listen(port: int, *, renews: bool) -> None:
+    while True:
+        with contextlib.suppress(RedisError):
+            subscription: Any = connect(port, None).pubsub()
+            subscription.subscribe("commands")
+            list(subscription.listen())
+        if not renews:
+            return
+        time.sleep(_RECONNECT_SECONDS)
+
+
+def consume(redis: Redis, queue: str, mode: str, *, has_failed: bool) -> None:
     """Do jobs until Redis fails."""
+    strands_jobs = mode == "strands"
     running = f"{queue}:running"
     prefetch_count = _PREFETCH_COUNT if strands_jobs else 0
     while True:
@@ -74,8 +103,11 @@ def consume(redis: Redis, queue: str, *, strands_jobs: bool) -> None:
                     held_jobs.append(next_job)
                 job_id = str(held_jobs.pop(0))
                 time.sleep(_JOB_SECONDS)
+                call_webhook(mode)
                 append_line("done.log", job_id)
                 redis.lrem(running, 1, job_id)
+        if has_failed and mode == "catches-up":
+            threading.Event().wait()
 
 
 def pop_jobs(redis: Redis, queue: str) -> None:
@@ -114,6 +146,9 @@ def poll_empty_queue(port: int) -> None:
 def work(mode: str, port: int, queue: str) -> None:
     if mode == "pops-two-queues":
         threading.Thread(target=poll_empty_queue, args=(port,), daemon=True).start()
+    if mode.startswith("subscribes"):
+        threading.Thread(target=lambda: listen(port, renews=mode == "subscribes"), daemon=True).start()
+    has_failed = False
     while True:
         try:
             with connect(port, None if mode == "no-timeout" else _TIMEOUT_SECONDS) as redis:
@@ -122,14 +157,16 @@ def work(mode: str, port: int, queue: str) -> None:
                 elif mode == "naps":
                     pop_and_nap(redis, queue)
                 else:
-                    consume(redis, queue, strands_jobs=mode == "strands")
-        except RedisError as error:
+                    consume(redis, queue, mode, has_failed=has_failed)
+        except (RedisError, OSError) as error:
+            is_idle = not has_failed and time.time() - Path("done.log").stat().st_mtime > _FETCH_SECONDS
+            has_failed = True
             print(error, flush=True)
             if mode == "exits":
                 sys.exit(EXIT_CODE)
-            if mode == "stalls":
+            if mode == "stalls" or (mode == "stalls-when-idle" and is_idle):
                 threading.Event().wait()
-            time.sleep(_RECONNECT_SECONDS)
+            time.sleep(_BACKOFF_SECONDS if mode == "backs-off" else _RECONNECT_SECONDS)
 
 
 if __name__ == "__main__":

@@ -16,11 +16,12 @@ import psutil
 import pytest
 
 from raftchaos.scan.cases import Gap
-from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.jobs import WorkerState, WorkerTrialResult
 from raftchaos.scan.results import ReportWithResult
 from tests.support.processes.cluster_driver import wait_until
 from tests.support.services import sample_worker
 from tests.support.services.real_servers import redis
+from tests.support.services.sample_shops.payments import payments_api
 from tests.support.services.sample_shops.scans import running_peer
 
 pytestmark = pytest.mark.servers
@@ -100,13 +101,13 @@ def test_a_sound_worker_passes_even_if_the_producer_gets_the_faults(queue: Queue
 
 @pytest.mark.gate
 def test_stranded_jobs_are_blamed_on_their_own_trial(queue: Queue) -> None:
-    report, (restart,) = queue.counted_scan("strands", "--trial=restart", "--recover-within=3s", code=1)
-    assert [finding.fingerprint for finding in report.findings] == ["unfinished_jobs:redis:restart"]
+    report, (restart, _) = queue.counted_scan("strands", "--trial=restart", "--recover-within=3s", code=1)
+    assert [finding.fingerprint for finding in report.findings] == ["unfinished_jobs:redis:error"]
     assert 0 < restart.not_done < restart.backlog
 
 
 @pytest.mark.parametrize(
-    ("mode", "trial"), [("pops", "kill"), ("naps", "kill"), ("pops-two-queues", "lost-reply LPOP")]
+    ("mode", "trial"), [("pops", "kill"), ("pops", "stop"), ("naps", "kill"), ("pops-two-queues", "lost-reply LPOP")]
 )
 def test_a_fault_meets_a_job_although_most_moments_and_calls_have_none(queue: Queue, mode: str, trial: str) -> None:
     _, (result,) = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
@@ -120,10 +121,39 @@ def test_a_lost_reply_that_affects_no_call_has_not_met_a_job(queue: Queue) -> No
 
 
 def test_a_restart_of_a_stalled_worker_does_not_hide_its_backlog(queue: Queue) -> None:
-    report, (restart,) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
-    assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis:restart"]
+    report, (restart, _) = queue.counted_scan("stalls", "--trial=restart", "--recover-within=3s", code=1)
+    assert [finding.fingerprint for finding in report.findings] == ["worker_stall:redis"]
     assert restart.not_done == restart.done_later > 0
     assert queue.errors.count("Found:") == 1
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("mode", "repaired_mode", "trial", "check"),
+    [
+        ("stalls-when-idle", "sound", "restart while idle", "worker_stall"),
+        ("catches-up", "sound", "restart while idle", "worker_stall"),
+        ("subscribes-once", "subscribes", "restart while idle", "worker_subscription"),
+        ("drops-webhook", "sound", "failed-write", "dropped_write"),
+        ("strands", "sound", "stop", "unfinished_jobs"),
+    ],
+)
+def test_a_weakness_replays_until_it_is_repaired(
+    queue: Queue, monkeypatch: pytest.MonkeyPatch, mode: str, repaired_mode: str, trial: str, check: str
+) -> None:
+    with payments_api() as payments:
+        if trial == "failed-write":
+            monkeypatch.setenv("WEBHOOK_URL", f"http://127.0.0.1:{payments.server_port}/refunds")
+        report, _ = queue.counted_scan(mode, f"--trial={trial}", "--recover-within=3s", code=1)
+        (finding,) = report.findings
+        assert finding.check == check
+        queue.scan(mode, f"--replay={finding.replay}", "--recover-within=3s", code=1)
+        queue.scan(repaired_mode, f"--replay={finding.replay}", code=0)
+
+
+def test_a_recovery_that_is_too_late_for_the_second_restart_does_not_pass(queue: Queue) -> None:
+    _, (restart, _) = queue.counted_scan("backs-off", "--trial=restart", "--recover-within=5s", code=1)
+    assert (restart.injections, restart.worker) == (1, WorkerState.STALLED)
 
 
 def test_jobs_that_are_repeated_without_a_fault_are_not_blamed_on_one(queue: Queue) -> None:

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from raftchaos.model.api.scan_report import ScanReport
-from raftchaos.model.calls import Call, CallKind, CallProtocol, ProxyClient
+from raftchaos.model.calls import Call, CallKind, CallOutcome, CallProtocol, ProxyClient
 from raftchaos.model.scan.trials import Trace, TrialFault
 from raftchaos.model.state.statuses import Verdict
 from raftchaos.model.validation.trial_faults import parse_trial_fault
@@ -20,6 +20,7 @@ from raftchaos.scan.check import JobCheck
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.jobs import (
     RESET_COUNT,
+    FailedWrite,
     ScannedWorker,
     WorkerFault,
     WorkerState,
@@ -28,7 +29,7 @@ from raftchaos.scan.history.jobs import (
     inconclusive_reason,
 )
 from raftchaos.scan.planning import worker_trials
-from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, WorkerSpeed, plan_trials
+from raftchaos.scan.planning.worker_trials import MAX_BACKLOG, MIN_BACKLOG, DependencyUse, WorkerSpeed, plan_trials
 from raftchaos.scan.registry import select_checks
 from raftchaos.scan.report.summary import build_scan_report, with_result
 from raftchaos.scan.results import Dependency, ReportWithResult
@@ -46,11 +47,11 @@ def call(name: str, kind: CallKind, protocol: CallProtocol = CallProtocol.REDIS,
 
 
 def plan(*calls: Call, settings: WorkerSettings = DEFAULTS) -> worker_trials.WorkerSchedule:
-    return plan_trials([Dependency("queue", calls[0].protocol)], calls, settings)
+    return plan_trials([Dependency("queue", calls[0].protocol)], calls, settings, DependencyUse())
 
 
 def trial_result(fault: WorkerFault = WorkerFault.RESTART, call_name: str = "", **fields: Any) -> WorkerTrialResult:
-    trial = WorkerTrial(fault, "" if fault is WorkerFault.KILL else "queue", call_name)
+    trial = WorkerTrial(fault, "" if fault in (WorkerFault.STOP, WorkerFault.KILL) else "queue", call_name)
     return WorkerTrialResult(trial=trial, **{"injections": 1, "backlog": 20, "enqueued": 30, **fields})
 
 
@@ -112,12 +113,14 @@ def test_the_fetch_loses_its_reply_first_and_a_redis_transaction_only_at_its_end
         call("BLMOVE", CallKind.BLOCKING),
     )
     assert [trial.call for trial in schedule.trials if trial.call] == ["BLMOVE", "EXEC", "HGETALL"]
-    assert {trial.fault for trial in schedule.trials} == set(WorkerFault)
+    assert {trial.fault for trial in schedule.trials} == set(WorkerFault) - {WorkerFault.FAILED_WRITE}
 
 
 def test_calls_beyond_the_limit_and_unused_dependencies_are_listed() -> None:
     calls = [call(f"COMMAND{number}", CallKind.WRITE) for number in range(12)]
-    schedule = plan_trials([Dependency("queue", "redis"), Dependency("cache", "redis")], calls, DEFAULTS)
+    schedule = plan_trials(
+        [Dependency("queue", "redis"), Dependency("cache", "redis")], calls, DEFAULTS, DependencyUse()
+    )
     reasons = list(schedule.impossible.values())
     assert reasons == [*[Gap.TOO_MANY_CALLS] * 2, Gap.UNUSED_BY_JOBS]
     assert not any(trial.dependency == "cache" for trial in schedule.trials)
@@ -178,9 +181,7 @@ def test_the_findings_of_a_trial(fields: dict[str, Any], checks: list[str]) -> N
 def test_duplicates_are_a_finding_only_on_request() -> None:
     results = [trial_result(done_twice=2)]
     assert "--exactly-once" in render_reports(report_of(results), form="markdown")
-    assert [finding.fingerprint for finding in report_of(results, EXACTLY_ONCE).findings] == [
-        "duplicate_jobs:queue:restart"
-    ]
+    assert [finding.fingerprint for finding in report_of(results, EXACTLY_ONCE).findings] == ["duplicate_jobs:queue"]
 
 
 @pytest.mark.parametrize(
@@ -276,10 +277,61 @@ def test_every_format_has_every_kind_of_finding(form: str, state: WorkerState) -
         for fault in WorkerFault
     ]
     report = report_of(results, EXACTLY_ONCE)
-    assert len({finding.title for finding in report.findings if finding.fix}) == 3 * len(WorkerFault)
+    assert len({finding.title for finding in report.findings if finding.fix}) == len(report.findings)
+    assert len(report.findings) == (8 if state is WorkerState.EXITED else 9)
     text = render_reports(report, form=form)
     assert "Done twice" in text
     if form == "json":
         assert msgspec.json.decode(text, type=ScanReport) == build_scan_report(report.result)
     else:
         assert "<b> " not in text
+
+
+def test_findings_are_grouped_by_cause_and_an_exit_comes_last() -> None:
+    exits = [trial_result(fault, worker=WorkerState.EXITED) for fault in (WorkerFault.RESTART, WorkerFault.RESETS)]
+    losses = [trial_result(fault, not_done=1) for fault in (WorkerFault.PAUSE, WorkerFault.HALF_OPEN)]
+    fingerprints = [finding.fingerprint for finding in report_of([*exits, *losses]).findings]
+    assert fingerprints == ["unfinished_jobs:queue:lost-reply", "worker_exit:queue"]
+
+
+def test_a_subscription_alone_gets_trials() -> None:
+    use = DependencyUse(subscriptions=[("queue", "SUBSCRIBE")])
+    schedule = plan_trials([Dependency("queue", "redis")], [], WorkerSettings(selection=("restart",)), use)
+    assert [trial.name for trial in schedule.trials] == ["restart", "restart while idle"]
+
+
+def test_writes_to_the_queue_or_to_redis_are_not_those_of_a_job() -> None:
+    writes = {"UPDATE jobs": CallProtocol.MYSQL, "INSERT mails": CallProtocol.MYSQL, "XADD events": CallProtocol.REDIS}
+    busy_calls = [call(name, CallKind.WRITE, writes[name], outcome=CallOutcome.ANSWERED) for name in writes]
+    idle_calls = [call("SELECT jobs", CallKind.READ, CallProtocol.MYSQL)]
+    assert worker_trials.find_job_writes(busy_calls, idle_calls) == [("queue", "INSERT mails")]
+
+
+@pytest.mark.parametrize(
+    ("name", "changes", "status"),
+    [
+        ("POST /hooks", {}, "finding"),
+        ("INSERT orders", {"stored_writes": ("POST /hooks",)}, "finding"),
+        ("POST /hooks", {"was_repeated": True}, "passed"),
+        ("POST /hooks", {"is_job_done": False}, "passed"),
+        ("POST /hooks", {"is_awaited": False}, "not_tested"),
+        ("POST /hooks", {"has_written_elsewhere": True}, "not_tested"),
+        ("POST /hooks", {"stored_writes": ("INSERT orders",)}, "not_tested"),
+        ("POST /metrics", {}, "not_tested"),
+    ],
+)
+def test_a_lost_write_is_a_finding_only_if_the_job_stands_for_it(
+    name: str, changes: dict[str, Any], status: str
+) -> None:
+    lost = FailedWrite(
+        is_awaited=True,
+        is_job_done=True,
+        was_repeated=False,
+        has_written_elsewhere=False,
+        normal_writes=(name,),
+        stored_writes=(),
+        waited_seconds=30.0,
+    )
+    result = trial_result(WorkerFault.FAILED_WRITE, name, failed_write=msgspec.structs.replace(lost, **changes))
+    (case,) = (case for case in report_of([result]).result.cases if case.check == "dropped_write")
+    assert case.status.name.lower() == status

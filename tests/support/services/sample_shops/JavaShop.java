@@ -28,6 +28,7 @@ public class JavaShop {
     static final Duration TIMEOUT = Duration.ofSeconds(1);
     static final long BACKOFF_MS = 100;
     static final long POLL_MS = 400;
+    static final int SHUTDOWN_SECONDS = 5;
     static final int WORKER_THREADS = 4;
     static final int REDIS_POOL_SIZE = 8;
     static final int CHARGES_PER_STATEMENT = 30;
@@ -63,6 +64,7 @@ public class JavaShop {
         server.setExecutor(REPAIRED ? Executors.newCachedThreadPool() : Executors.newFixedThreadPool(WORKER_THREADS));
         server.createContext("/", JavaShop::handle);
         server.start();
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> server.stop(SHUTDOWN_SECONDS)));
     }
 
     static void handle(HttpExchange exchange) throws IOException {

@@ -142,4 +142,5 @@ const server = http.createServer(async (request, response) => {
   response.writeHead(status, { "Content-Type": "application/json" }).end(JSON.stringify(body));
 });
 redis.once("ready", () => server.listen(Number(process.env.PORT), "127.0.0.1"));
+process.on("SIGTERM", () => server.close(() => process.exit()));
 pollFeatureFlags();

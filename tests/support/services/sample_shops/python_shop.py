@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import os
+import signal
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
@@ -216,7 +217,12 @@ async def main() -> None:
     runner = web.AppRunner(application)
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", int(os.environ["PORT"])).start()
-    await shop.send_heartbeats()
+    heartbeats = asyncio.create_task(shop.send_heartbeats())
+    stopping = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
+    await stopping.wait()
+    heartbeats.cancel()
+    await runner.cleanup()
 
 
 if __name__ == "__main__":

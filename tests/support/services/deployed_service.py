@@ -1,0 +1,114 @@
+"""A service on aiohttp and Redis, into which the tests of the scan plant a weakness of its deployment.
+
+    python deployed_service.py PORT REDIS_PORT MODE
+
+The mode `sound` has none. `strict` and `patient` have none either: they exit or wait if Redis is down at their start.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import sys
+import uuid
+from typing import Any
+
+from aiohttp import web
+from redis.asyncio import Redis, RedisError
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
+
+_TIMEOUT_SECONDS = 3.0
+_WORK_SECONDS = 1.0
+_RETRY_SECONDS = 0.2
+
+
+class Service:
+    """The handlers, each of which is named after its path."""
+
+    def __init__(self, redis_port: int, mode: str) -> None:
+        self.mode = mode
+        self.redis: Any = Redis(
+            host="127.0.0.1", port=redis_port, socket_timeout=_TIMEOUT_SECONDS, retry=Retry(NoBackoff(), 0)
+        )
+        self.currency = ""
+        self.tasks: list[asyncio.Task[None]] = []
+
+    async def load(self) -> None:
+        self.currency = (await self.redis.get("currency") or b"EUR").decode()
+
+    async def start(self) -> None:
+        while not self.currency:
+            try:
+                if self.mode != "abandons-work":
+                    await self.load()
+            except RedisError:
+                if self.mode == "strict":
+                    raise
+            if self.mode != "patient":
+                return
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def settings(self) -> object:
+        if not self.currency and self.mode != "keeps-default":
+            await self.load()
+        return {"currency": self.currency or "USD", "process": os.getpid()}
+
+    async def stock(self) -> object:
+        return [await self.redis.llen("shelves"), await self.redis.scard("items")]
+
+    async def banner(self) -> object:
+        if self.currency or self.mode != "disables-cache":
+            with contextlib.suppress(RedisError):
+                await self.redis.get("banner")
+        return "Welcome"
+
+    async def ready(self) -> object:
+        try:
+            await self.redis.ping()
+        except RedisError:
+            if self.mode != "always-ready":
+                raise
+        return "ok"
+
+    async def exports(self) -> object:
+        name = uuid.uuid4().hex
+        await self.redis.sadd("running", name)
+        self.tasks.append(asyncio.create_task(self.export(name)))
+        return name
+
+    async def export(self, name: str) -> None:
+        await asyncio.sleep(_WORK_SECONDS)
+        await self.redis.srem("running", name)
+
+    async def handle(self, request: web.Request) -> web.Response:
+        try:
+            body = await getattr(self, request.match_info["handler"])()
+        except RedisError as error:
+            return web.json_response(repr(error), status=503)
+        return web.json_response(body, status=202 if request.method == "POST" else 200)
+
+
+async def main(port: int, redis_port: int, mode: str) -> None:
+    service = Service(redis_port, mode)
+    await service.start()
+    stopping = asyncio.Event()
+    if mode != "no-handler":
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
+    application = web.Application()
+    application.router.add_route("*", "/{handler}", service.handle)
+    runner = web.AppRunner(application)
+    await runner.setup()
+    await web.TCPSite(runner, "127.0.0.1", port).start()
+    await stopping.wait()
+    await runner.cleanup()
+    if mode == "never-ends":
+        await asyncio.Event().wait()
+    if mode != "abandons-work":
+        await asyncio.gather(*service.tasks, return_exceptions=True)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]))

@@ -1,0 +1,70 @@
+"""The checks of a deployment, on our sample service and a real Redis."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from raftchaos.scan.results import ScanResult
+from raftchaos.subprocesses.ports import free_port
+from tests.support.services import deployed_service
+from tests.support.services.real_servers import redis
+from tests.support.services.sample_shops.scans import run_scan, running_peer
+
+pytestmark = pytest.mark.servers
+
+ScanService = Callable[..., ScanResult]
+
+
+@pytest.fixture(scope="module")
+def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
+    """Provide a function that scans the service below a shell, which passes on no signal."""
+    folder = tmp_path_factory.mktemp("servers")
+    with running_peer(folder) as peer, redis(folder) as redis_port:
+
+        def scan_service(mode: str, requests: list[str], *options: str) -> ScanResult:
+            port = free_port()
+            urls = [f"--url={request.replace('/', f'http://127.0.0.1:{port}/')}" for request in requests]
+            service = shlex.join([sys.executable, deployed_service.__file__, str(port), str(redis_port), mode])
+            command = ["sh", "-c", f"{service}; exit $?"]
+            return run_scan(peer, *options, "--stop-grace-period=5s", *urls, "--", *command, timeout_seconds=2)
+
+        yield scan_service
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize(
+    ("mode", "repaired_mode", "requests", "fingerprint"),
+    [
+        ("no-handler", "sound", ["/stock"], "shutdown:request_fails"),
+        ("never-ends", "sound", ["/stock"], "shutdown:keeps_running"),
+        ("abandons-work", "sound", ["POST /exports"], "accepted_work:POST /exports"),
+        ("keeps-default", "sound", ["/settings", "/stock"], "startup:redis:wrong_state"),
+        ("disables-cache", "sound", ["/banner"], "startup:redis:never_connects"),
+        ("strict", "sound", ["/banner"], "startup:redis:needs_optional"),
+        ("always-ready", "sound", ["/ready", "/stock"], "readiness:redis:stays_ready"),
+        ("sound", "always-ready", ["/ready", "/banner"], "readiness:redis:needs_optional"),
+    ],
+)
+def test_a_weakness_replays_until_it_is_repaired(
+    scan: ScanService, mode: str, repaired_mode: str, requests: list[str], fingerprint: str
+) -> None:
+    (finding,) = scan(mode, requests, f"--check={fingerprint.partition(':')[0]}").findings
+    assert finding.fingerprint == fingerprint
+    assert scan(mode, requests, f"--replay={finding.replay}").has_replayed_finding
+    repaired = scan(repaired_mode, requests, f"--replay={finding.replay}")
+    assert repaired.passed
+    assert not repaired.findings
+
+
+@pytest.mark.parametrize("mode", ["strict", "patient"])
+def test_a_service_may_exit_or_wait_without_a_required_dependency(scan: ScanService, mode: str) -> None:
+    assert [case.check for case in scan(mode, ["/settings", "/stock"], "--check=startup").passed] == ["startup"]
+
+
+def test_the_stop_signal_can_be_chosen(scan: ScanService) -> None:
+    (finding,) = scan("sound", ["/stock"], "--check=shutdown", "--stop-signal=SIGUSR1").findings
+    assert finding.evidence["signal"] == "SIGUSR1"
