@@ -1,4 +1,4 @@
-"""The worker subscription check: a worker that goes on after a fault has its subscriptions again."""
+"""The worker subscription check: a worker that keeps working after a fault has its subscriptions again."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
 
 CHECK = JobCheck(
     name="worker_subscription",
-    summary="A worker that goes on after a fault has its subscriptions again.",
+    summary="A worker that keeps working after a fault has its subscriptions again.",
     judge=judge,
     describe=describe,
 )

@@ -160,6 +160,7 @@ class WorkerSchedule(NamedTuple):
 class DependencyUse:
     """The ways in which a worker uses its dependencies without faults."""
 
+    usual_calls: Collection[CallKey] = ()
     job_writes: Collection[CallKey] = ()
     subscriptions: Collection[CallKey] = ()
     unused_while_idle: Collection[str] = ()

@@ -147,7 +147,7 @@ class WorkerTrialRunner:
             await self._tracer.revert_all()
             injections = self._count_effects(injected)
         elif trial.fault is WorkerFault.FAILED_WRITE:
-            failed_write = await fail_write(self._worker, self._tracer, trial, faults, self._use.job_writes)
+            failed_write = await fail_write(self._worker, self._tracer, trial, faults, self._use)
             injections = int(failed_write is not None)
             recovery = await self.wait_for_recovery(self._first_number)
         else:

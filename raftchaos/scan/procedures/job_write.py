@@ -5,7 +5,7 @@ Only one job is open at a time, so the calls that follow it are its own.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.model.calls import Call
@@ -13,7 +13,7 @@ from raftchaos.model.scan.trials import TrialFault
 from raftchaos.scan.history.jobs import FailedWrite, WorkerTrial
 from raftchaos.scan.history.writes import stored_writes
 from raftchaos.scan.planning import worker_trials
-from raftchaos.scan.planning.learning import CallKey, call_key
+from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.procedures.worker import Worker
 from raftchaos.scan.tracer import Tracer, now
 
@@ -24,13 +24,9 @@ _FAILURE_SECONDS: Final = 1.0
 
 
 async def fail_write(
-    worker: Worker, tracer: Tracer, trial: WorkerTrial, faults: Sequence[TrialFault], job_writes: Collection[CallKey]
+    worker: Worker, tracer: Tracer, trial: WorkerTrial, faults: Sequence[TrialFault], use: worker_trials.DependencyUse
 ) -> FailedWrite | None:
-    """Run one job whose write is delayed, and then one whose write fails. Return None if a job did not make it.
-
-    Args:
-        job_writes: The writes that belong to jobs rather than to their queue.
-    """
+    """Run one job whose write is delayed, and then one whose write fails. Return None if a job did not make it."""
     key = (trial.dependency, trial.call)
     first_number = worker.next_number
 
@@ -55,8 +51,8 @@ async def fail_write(
     is_awaited = not are_jobs_done()
     await worker.wait_until(are_jobs_done)
     await tracer.watch(_SETTLE_SECONDS)
-    usual_keys = set(map(call_key, stored_since(0.0)))
-    normal_writes = [call_key(call) for call in stored_since(delayed_at) if call_key(call) in job_writes]
+    usual_keys = {*use.usual_calls, *map(call_key, stored_since(0.0))}
+    normal_writes = [call_key(call) for call in stored_since(delayed_at) if call_key(call) in use.job_writes]
 
     failed_at = now()
     if not await disturb_job(faults[0], _FAILURE_SECONDS):
@@ -77,6 +73,6 @@ async def fail_write(
         was_repeated=was_repeated(),
         has_written_elsewhere=has_written_elsewhere,
         normal_writes=tuple(name for _, name in dict.fromkeys(normal_writes)),
-        stored_writes=tuple(call.name for call in stored_since(failed_at) if call_key(call) in job_writes),
+        stored_writes=tuple(call.name for call in stored_since(failed_at) if call_key(call) in use.job_writes),
         waited_seconds=now() - failed_at,
     )

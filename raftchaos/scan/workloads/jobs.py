@@ -25,6 +25,7 @@ from raftchaos.scan.history.jobs import (
     inconclusive_reason,
 )
 from raftchaos.scan.plan import ScanPlan
+from raftchaos.scan.planning.learning import call_key
 from raftchaos.scan.planning.worker_trials import (
     QUIET_SECONDS,
     DependencyUse,
@@ -121,6 +122,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
         idle_calls = tracer.calls_since(0.0)
         uncalled = tracer.clients.keys() - {call.proxy for call in idle_calls}
         return DependencyUse(
+            usual_calls=set(map(call_key, (*busy_calls, *idle_calls))),
             job_writes=find_job_writes(busy_calls, idle_calls),
             subscriptions=[
                 key
