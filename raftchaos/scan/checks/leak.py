@@ -25,7 +25,7 @@ from raftchaos.scan.report.wording import describe_outcome, request_label, witho
 from raftchaos.scan.results import Dependency, Description, Finding
 
 _NAME: Final = "leak"
-_MIN_LEAKED_CONNECTIONS: Final = 60
+_MIN_LEAKED_CONNECTIONS: Final = 32
 """A sound pool does not grow by this many under a load of eight, and then again when the trial is repeated."""
 _DATA_KINDS: Final = (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN)
 _CARRIES_NO_DATA: Final = NotApplicable("carries_no_data", "the check fails the calls that read or write")
@@ -59,7 +59,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     else:
         trials = faults.lasting_failures(profile, call)
         # An HTTP client returns an error status, but raises a reset. Other clients raise both.
-        for trial in trials if traits_of(call.protocol).is_http else trials[-1:]:
+        for trial in reversed(trials) if traits_of(call.protocol).is_http else trials[-1:]:
             yield replace(trial, stage=Stage.SLOW, procedure=Procedure.FAIL_REPEATEDLY, only_for=_NAME)
 
 
@@ -70,7 +70,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     if recovery.exit_code is not None:
         return SERVICE_EXITED
-    if totals.added_connections >= _MIN_LEAKED_CONNECTIONS:
+    if totals.added_connections >= max(_MIN_LEAKED_CONNECTIONS, totals.failed_calls / 2):
         return Weakness(Severity.HIGH, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
     if recovery.is_complete:
         return None if totals.is_exhaustive else TOO_FEW_FAILURES

@@ -19,7 +19,9 @@ _SENDS: Final = 136
 """It exceeds the common limits of 100 and 128 connections."""
 _SENDS_AT_ONCE: Final = 8
 """It is so low that a sound pool need not grow much."""
+_MIN_SENDS: Final = 48
 _MAX_SECONDS: Final = 4.0
+"""A slow request is sent only until both of these are reached, which still empties most pools."""
 _CLOSING_SECONDS: Final = 0.3
 """How long the service gets to close its surplus connections."""
 
@@ -34,7 +36,7 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
     failed_calls = 0
     is_exhaustive = False
     async with Sends(tracer) as sends:
-        while not is_exhaustive and now() - started_at < _MAX_SECONDS:
+        while not is_exhaustive and (len(sends.started) < _MIN_SENDS or now() - started_at < _MAX_SECONDS):
             wave = [sends.start(request, timeout) for _ in range(_SENDS_AT_ONCE)]
             await sends.wait(wave, math.inf)
             await tracer.refresh()

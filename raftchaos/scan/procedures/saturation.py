@@ -20,7 +20,7 @@ _MAX_DATABASE_REQUESTS: Final = 64
 """A service without a pool must not use up the 100 connections that PostgreSQL allows by default."""
 _GROWING_REQUESTS: Final = 2
 """How many of a dependency's requests get more than the usual load. Most of them share one pool."""
-_ARRIVAL_SECONDS: Final = 0.3
+_ARRIVAL_SECONDS: Final = 0.6
 """The pause in the arrival of calls after which the remaining requests are taken to wait within the service."""
 
 
@@ -33,15 +33,20 @@ class Saturation:
         """The latest number of concurrent sends, by dependency and request."""
 
     def initial_load(self, trial: Trial) -> int:
-        """Return the number of sends with which a trial begins."""
-        if trial.faults:
-            return CONCURRENT_REQUESTS
+        """Return the number of sends with which a trial begins. A repetition need not search again."""
         return self._loads[trial.dependency].get(trial.request, CONCURRENT_REQUESTS)
 
     async def grow(self, trial: Trial, profile: RequestProfile, waiting: list[Send], send: Callable[[], Send]) -> None:
         """Add to the waiting sends for as long as all of them reach the hanging dependency."""
         loads = self._loads[trial.dependency]
-        if not trial.faults or (trial.request not in loads and len(loads) >= _GROWING_REQUESTS):
+        if not trial.faults:
+            # Hanging requests use no processor, so a control has to work off the additional ones first.
+            await self._tracer.wait_until(
+                lambda: sum(not send.has_ended for send in waiting) <= CONCURRENT_REQUESTS,
+                len(waiting) / CONCURRENT_REQUESTS * profile.patience_seconds,
+            )
+            return
+        if trial.request not in loads and len(loads) >= _GROWING_REQUESTS:
             return
         is_database = traits_of(self._tracer.clients[trial.dependency].protocol).is_database
         limit = _MAX_DATABASE_REQUESTS if is_database else _MAX_REQUESTS

@@ -24,6 +24,7 @@ DATABASE_URL = f"postgresql://shop@127.0.0.1:{os.environ['POSTGRES_PORT']}/postg
 RATES_URL = f"http://127.0.0.1:{os.environ['PAYMENTS_PORT']}/rates"
 PAUSE_SECONDS = 0.3
 POOL_SIZE = 100
+MAX_RATE_CALLS = 30
 DATABASE_ERRORS = (OSError, asyncpg.PostgresError, asyncpg.InterfaceError)
 
 
@@ -43,6 +44,7 @@ class Shop:
         self.pool = pool
         self.cache = redis_client()
         self.slots = asyncio.Semaphore(POOL_SIZE)
+        self.rate_slots = asyncio.Semaphore(MAX_RATE_CALLS)
         self.connections: list[asyncpg.Connection] = []
         self.state = {"rates": "live"}
 
@@ -92,14 +94,14 @@ class Shop:
         return {"currency": "EUR", "amount": json.loads(text if REPAIRED else text or "{}").get("amount")}
 
     async def leaked_slot(self) -> None:
-        await asyncio.wait_for(self.slots.acquire(), PAUSE_SECONDS)
+        await asyncio.wait_for(self.rate_slots.acquire(), PAUSE_SECONDS)
         try:
             await fetch_rates()
         except aiohttp.ClientError:
             if REPAIRED:
-                self.slots.release()
+                self.rate_slots.release()
             raise
-        self.slots.release()
+        self.rate_slots.release()
 
     async def leaked_connection(self) -> None:
         connection = await asyncpg.connect(DATABASE_URL)
