@@ -76,9 +76,9 @@ class Tracer:
         self._open_connections = trace.open_connections
         self.background.update(trace.calls, set(itertools.chain(*trace.open_connections.values())))
 
-    def count_open_connections(self, dependency: str) -> int:
-        """Return the number of connections that were open at the latest refresh."""
-        return len(self._open_connections.get(dependency, ()))
+    def open_connections(self, dependency: str) -> tuple[int, ...]:
+        """Return the numbers of the connections that were open at the latest refresh."""
+        return self._open_connections.get(dependency, ())
 
     async def wait_until(self, condition: Callable[[], bool], timeout: float) -> bool:
         """Refresh the trace until a condition holds or `timeout` seconds have passed. Return whether it holds."""

@@ -63,9 +63,11 @@ def plan_background(call: BackgroundCall, knowledge: Knowledge) -> Plan:
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     aftermath = history.idle_aftermath
+    if aftermath is None or not history.took_effect:
+        return None
     if history.recovery.exit_code is not None:
         return SERVICE_EXITED
-    if aftermath is None or aftermath.is_as_before:
+    if aftermath.is_as_before:
         return None
     change = next(iter(aftermath.changed_responses), None)
     evidence = LastingChange(
@@ -117,5 +119,6 @@ CHECK = Check(
     plan_background=plan_background,
     judge=judge,
     describe=describe,
+    judges_aftermath=True,
     compares_requests=True,
 )

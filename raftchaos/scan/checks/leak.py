@@ -66,7 +66,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     totals = history.repeated_failures
     recovery = history.recovery
-    if totals is None:
+    if totals is None or not history.took_effect or recovery.damaged_request:
         return None
     if recovery.exit_code is not None:
         return SERVICE_EXITED
@@ -104,4 +104,5 @@ CHECK = Check(
     plan=plan,
     judge=judge,
     describe=describe,
+    judges_aftermath=True,
 )

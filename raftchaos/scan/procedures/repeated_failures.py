@@ -31,7 +31,7 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
     profile = knowledge.profiles[trial.request]
     timeout = profile.patience_seconds + _SENDS_AT_ONCE * profile.seconds
     faults = await tracer.inject(trial.faults)
-    connections_before = tracer.count_open_connections(trial.dependency)
+    connections_before = len(tracer.open_connections(trial.dependency))
     started_at = now()
     failed_calls = 0
     is_exhaustive = False
@@ -48,7 +48,7 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
     await tracer.revert_all()
 
     def added_connections() -> int:
-        return tracer.count_open_connections(trial.dependency) - connections_before
+        return len(tracer.open_connections(trial.dependency)) - connections_before
 
     await tracer.wait_until(lambda: added_connections() <= _SENDS_AT_ONCE, _CLOSING_SECONDS)
     # In a control, one success shows that the load alone has exhausted nothing.

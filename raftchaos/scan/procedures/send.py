@@ -235,6 +235,12 @@ class TrialRunner:
                 send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
                 await sends.wait([send], math.inf)
                 outcome = send.response().outcome
+                if outcome.is_good and failed_sends and await self._keeps_affected_connection(faults):
+                    # A pool may prefer its newest connection, and use the old ones only under load.
+                    timeout = settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+                    burst = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
+                    await sends.wait(burst, math.inf)
+                    outcome = min((send.response().outcome for send in burst), key=lambda outcome: outcome.is_good)
                 if outcome.is_good:
                     break
                 failed_sends += 1
@@ -248,6 +254,16 @@ class TrialRunner:
         if any(fault.spares_new_connections for fault in faults):  # Avoiding the fault is the correct reaction.
             took_effect = any(call.proxy == trial.dependency for call in calls)
         return History(trial, outcome, seconds, took_effect, calls, failed_sends=failed_sends)
+
+    async def _keeps_affected_connection(self, faults: Sequence[TrialFault]) -> bool:
+        """Return whether a connection is still open on which a call has met a fault that spares new connections."""
+        await self._tracer.refresh()
+        return any(
+            call.connection in self._tracer.open_connections(call.proxy)
+            for fault in faults
+            if fault.spares_new_connections
+            for call in self._tracer.calls_affected_by(fault)
+        )
 
     async def _saturate(self, trial: Trial) -> History:
         profile = self._knowledge.profiles[trial.request]
