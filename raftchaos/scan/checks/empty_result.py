@@ -30,7 +30,9 @@ from raftchaos.scan.results import Dependency, Description, Finding
 _NAME: Final = "empty_result"
 _TRUNCATED_BYTES: Final = 1
 """No JSON object, list or string is valid at this length."""
-_RETURNS_NO_DATA: Final = NotApplicable("returns_no_data", "the call or the request returns no data")
+_CONFIRMATIONS: Final = (HTTPStatus.CREATED, HTTPStatus.ACCEPTED, HTTPStatus.NO_CONTENT)
+"""The statuses that tell the result by themselves, so that a success is true even without the body."""
+_RETURNS_NO_DATA: Final = NotApplicable("returns_no_data", "the call fetches no data, or the request returns none")
 MAY_BE_DEGRADED: Final = NotTested("may_be_degraded", "the response lost a part of its content, which may be intended")
 MAY_BE_VALID: Final = NotTested("may_be_valid", "the service does not parse the reply, so an empty one may be valid")
 
@@ -45,7 +47,7 @@ class EmptySuccess(Evidence, frozen=True, tag="empty_success"):
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
-    has_body = call.protocol is CallProtocol.HTTP and call.example.status != HTTPStatus.NO_CONTENT
+    has_body = call.protocol is CallProtocol.HTTP and call.example.status not in _CONFIRMATIONS
     if not has_body and call.kind not in (CallKind.READ, CallKind.UNKNOWN):
         yield _RETURNS_NO_DATA
     elif not profile.is_concurrent:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import logging
 import os
 import signal
@@ -173,7 +174,7 @@ class Shop:
         """Isolation: a blocking client stops the event loop."""
         if REPAIRED:
             async with self.payments.get("/rates") as response:
-                return web.json_response(await response.json())
+                return web.json_response(json.loads(await response.text()))
         blocking_response = requests.get(f"{PAYMENTS_URL}/rates", timeout=TIMEOUT_SECONDS)  # noqa: ASYNC210
         blocking_response.raise_for_status()
         return web.json_response(blocking_response.json())
