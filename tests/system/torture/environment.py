@@ -31,6 +31,7 @@ LOG_TAIL_CHARACTERS = 3_000
 PROCESS_KINDS = {
     "proxy": "raftchaos.proxy",
     "reaper": "raftchaos.faults.reaper.main",
+    "statistics": "raftchaos.analytics.analyst.statistics_process",
     "analyst": "raftchaos.analytics.analyst",
     "probes": "raftchaos.probes",
     "reading": "raftchaos.peer.validator_process",
