@@ -96,6 +96,8 @@ class Call(Record, frozen=True, kw_only=True, omit_defaults=True):
     name: Text
     """The name without any values, such as `GET`, `SELECT users` or `GET /users/*`."""
     kind: CallKind
+    statement: Text = ""
+    """The start of an SQL statement, with `?` in place of each literal."""
     started_at: Finite
     ended_at: Finite | None = None
     outcome: CallOutcome = CallOutcome.PENDING

@@ -25,6 +25,8 @@ class CallDescription(NamedTuple):
     """The head of an HTTP request, which the parameter `match` may refer to."""
     reply_direction: int | None = DOWNSTREAM
     """The direction of the reply, or None if there is none. It is UPSTREAM for a consumer's acknowledgment."""
+    sql: bytes = b""
+    """The start of an SQL statement, with its literals."""
 
 
 class CallFault(Protocol):

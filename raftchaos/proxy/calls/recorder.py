@@ -10,6 +10,7 @@ from raftchaos import limits
 from raftchaos.model.calls import Call, CallKind, CallProtocol, ProxyClient, RecordedCalls
 from raftchaos.model.faults.proxy_base import ProxyParameters
 from raftchaos.proxy.calls.call import ActiveCall
+from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.proxy.engine.toxic import ClientInfo, Toxic, TrafficFault
 
 _DIGEST_BYTES: Final = 8  # This is enough to tell the requests of one scan apart.
@@ -106,6 +107,7 @@ class CallRecorder(TrafficFault):
             protocol=description.protocol,
             name=description.name,
             kind=description.kind,
+            statement=without_literals(description.sql, mysql=description.protocol is CallProtocol.MYSQL),
             started_at=call.started_at,
             ended_at=call.ended_at,
             outcome=call.outcome,

@@ -10,6 +10,7 @@ from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.proxy.calls.call import CallDescription
 from raftchaos.proxy.protocols.sql_names import statement_name
 
+_MAX_KEPT_BYTES: Final = 4096
 _KIND_BY_VERB: Final = {
     **dict.fromkeys(("select", "table", "values", "fetch", "explain", "describe"), CallKind.READ),
     **dict.fromkeys(("insert", "update", "delete", "replace", "merge", "truncate", "load"), CallKind.WRITE),
@@ -87,4 +88,6 @@ def describe_statement(protocol: CallProtocol, sql: bytes | None, *, in_transact
         is_idempotent = kind not in (CallKind.UNKNOWN, CallKind.COMMIT)
     if name != OTHER_OPERATIONS:
         name = verb.upper() + separator + table
-    return CallDescription(protocol, name, kind, is_idempotent, in_transaction and kind is not CallKind.BEGIN)
+    return CallDescription(
+        protocol, name, kind, is_idempotent, in_transaction and kind is not CallKind.BEGIN, sql=sql[:_MAX_KEPT_BYTES]
+    )
