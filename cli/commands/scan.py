@@ -29,6 +29,7 @@ from raftchaos.cli.scan_run import (
 )
 from raftchaos.cli.views.output import escape, print_note, sanitize, show
 from raftchaos.errors import UsageError
+from raftchaos.report import SCAN_FORMATS, format_for_path
 
 if TYPE_CHECKING:
     from raftchaos.model.api.scan_report import AcceptedFinding, ScanReport
@@ -91,6 +92,8 @@ class _Options:
     reports: tuple[Path, ...]
     accepted: Path | None
     update_accepted: bool
+    fail_on: str
+    no_locations: bool
     checks: tuple[str, ...]
     skipped_checks: tuple[str, ...]
     check_files: tuple[Path, ...]
@@ -225,7 +228,7 @@ class _Options:
     type=click.Path(path_type=Path),
     multiple=True,
     metavar="FILE",
-    help="Write a report; its format follows from the name: .html, .md, .xml (JUnit), .json. Repeatable.",
+    help="Write a report; its format follows from the name: .html, .md, .xml (JUnit), .json, .sarif. Repeatable.",
 )
 @click.option(
     "--accepted",
@@ -234,6 +237,13 @@ class _Options:
     help="Known findings, which do not fail the scan.",
 )
 @click.option("--update-accepted", is_flag=True, help="Add all findings to the file of --accepted.")
+@click.option(
+    "--fail-on",
+    type=click.Choice(["low", "medium", "high"]),
+    default="low",
+    help="The lowest severity of a new finding that fails the scan; by default, every one does.",
+)
+@click.option("--no-locations", is_flag=True, help="Show no lines of code, and load nothing into the service for that.")
 @click.option("--check", "checks", metavar="NAME", multiple=True, help="Run only this check. Repeatable.")
 @click.option("--skip-check", "skipped_checks", metavar="NAME", multiple=True, help="Leave out a check. Repeatable.")
 @click.option(
@@ -284,7 +294,7 @@ def command(**values: Any) -> int:
         print_note(sanitize(f"Using the settings in {options.config}."))
     _refuse_unrelated_options(options)
     for file in options.reports:
-        check_report(file)
+        check_report(file, format_for_path(file, SCAN_FORMATS))
     accepted = _read_accepted(options)
     plan = _build_plan(options, accepted)
     scan, result = run_scan(plan, options.peers, functools.partial(_show_result, options=options))
@@ -386,6 +396,7 @@ def _operation_options(options: _Options) -> OperationOptions:
 
 def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanPlan:
     from raftchaos.cli.local_peer import project_secret_dir
+    from raftchaos.model.api.scan_report import Severity
     from raftchaos.model.probes.base import is_url
     from raftchaos.onboarding.recorded import parse_header
     from raftchaos.scan.plan import ScanPlan
@@ -437,6 +448,8 @@ def _build_plan(options: _Options, accepted: Sequence[AcceptedFinding]) -> ScanP
         replay=options.replay,
         accepted=accepted,
         accepts_all=options.update_accepted and not options.replay,
+        fail_on=Severity(options.fail_on),
+        locates=not options.no_locations,
         is_dry_run=options.dry_run,
     )
     if not plan.has_requests and not plan.command:
@@ -477,7 +490,7 @@ def _show_result(scan: Scan, result: ScanResult, options: _Options) -> ScanRepor
         show(options.output, report, *scan_parts(report, replay_arguments(click.get_current_context())))
     finally:  # The files are written even if standard output is closed.
         for file in options.reports:
-            write_reports([report], file)
+            write_reports([report], file, format_for_path(file, SCAN_FORMATS))
     return report
 
 

@@ -16,7 +16,9 @@ from typing import TYPE_CHECKING, Final, assert_never
 
 from raftchaos.cli.views.output import can_redraw, colorize, escape, output_width, print_note, raw_stream, sanitize
 from raftchaos.cli.views.progress import progress_bar
+from raftchaos.model.api.finding_details import details_of
 from raftchaos.model.api.scan_report import Need, Severity
+from raftchaos.report.scan.details import detail_lines
 from raftchaos.report.scan.findings import acceptance_notes, check_label, new_findings, replay_advice
 from raftchaos.report.text import count_of
 from raftchaos.scan import progress
@@ -155,6 +157,7 @@ def scan_parts(report: ScanReport, replay_arguments: Sequence[str] | None = None
         severity = f"[{_SEVERITY_STYLES[finding.severity]}]{finding.severity}[/]"
         lines += ["", f"{label}[bold]{escape(_one_line(finding.title))}[/] ({severity})"]
         lines += map(escape, _wrap(finding.text, indent, indent))
+        lines += (escape(indent + _one_line(line)) for line in detail_lines(details_of(finding)))
         lines += map(escape, _wrap(f"Fix: {finding.fix}", indent, indent))
         if replay_arguments is None:
             lines += map(escape, _wrap(f"Replay: {replay_advice(finding)}", indent, indent))

@@ -21,6 +21,7 @@ The package `scan` has the same formats for the report of a scan.
 from __future__ import annotations
 
 import importlib
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -38,6 +39,8 @@ FORMATS: Final = {
     "markdown": ".md",
 }
 """The file name extension of each format."""
+SCAN_FORMATS: Final = {**FORMATS, "sarif": ".sarif"}
+"""The formats of `raftchaos scan`. SARIF needs source locations, which no peer has."""
 
 
 def render_reports(*reports: TaskReport | ScanReport | MissingReport, form: str) -> str:
@@ -59,17 +62,17 @@ def render_reports(*reports: TaskReport | ScanReport | MissingReport, form: str)
     return text
 
 
-def format_for_path(path: Path) -> str:
+def format_for_path(path: Path, formats: Mapping[str, str] = FORMATS) -> str:
     """Return the format that the extension of a file name selects.
 
     Raises:
         UsageError: No format has that extension.
     """
     matches = [
-        (len(extension), format_name) for format_name, extension in FORMATS.items() if path.name.endswith(extension)
+        (len(extension), format_name) for format_name, extension in formats.items() if path.name.endswith(extension)
     ]
     if not matches:
-        expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in FORMATS.items())
+        expected = ", ".join(f"{extension} ({format_name})" for format_name, extension in formats.items())
         raise UsageError(f"unknown report format for {path.name!r}: expected a name that ends with {expected}")
     _, format_name = max(matches)  # The longest matching extension wins.
     return format_name

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any, Final, TypeVar
 
 from raftchaos.model.api.scan_report import Severity
+from raftchaos.model.calls import Call
 from raftchaos.records.record import Record
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested
 from raftchaos.scan.history.deployments import DeploymentEvent
@@ -45,6 +46,8 @@ class Weakness:
     """How long the reproduction leaves the service alone after the faults. If that is all it needed, it has passed."""
     is_reproduced: bool = False
     """Whether the history itself shows the weakness twice, so that only the control remains to be run."""
+    call: Call | None = None
+    """The call in the history whose line of code the report shows, if that is not the call with the fault."""
 
 
 Plan = Iterable[Trial | Exemption]

@@ -7,12 +7,13 @@ for it, and every planned trial has been judged as passed. Whatever is forgotten
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.model.api.finding_details import FindingDetails
 from raftchaos.model.api.scan_report import CaseStatus, Severity
 from raftchaos.scan.cases import AnyTrial, Case, Exemption, Gap, NotApplicable, Site
 from raftchaos.scan.check import BaseCheck, CheckErrors, Judgment, Weakness
@@ -89,13 +90,18 @@ class Coverage:
             for sighting in sightings.values()
         )
 
-    def findings(self, dependencies: Sequence[Dependency]) -> tuple[Finding, ...]:
-        """Return one finding for each root cause, the most severe first."""
+    def findings(
+        self, dependencies: Sequence[Dependency], details: Mapping[str, FindingDetails] | None = None
+    ) -> tuple[Finding, ...]:
+        """Return one finding for each root cause, the most severe first. `details` is keyed by fingerprint."""
         by_fingerprint: defaultdict[str, list[_Sighting]] = defaultdict(list)
         for sightings in self._sightings.values():
             for key, sighting in sightings.items():
                 by_fingerprint[key].append(sighting)
-        findings = [_finding(sightings, dependencies, self.errors) for sightings in by_fingerprint.values()]
+        findings = [
+            _finding(sightings, dependencies, (details or {}).get(key, FindingDetails()), self.errors)
+            for key, sightings in by_fingerprint.items()
+        ]
         return tuple(sorted(findings, key=lambda finding: list(Severity).index(finding.severity)))
 
     def cases(self, unfinished: Gap = Gap.CANCELED) -> tuple[Case, ...]:
@@ -124,7 +130,9 @@ class Coverage:
         return Case(check, site, status, reason=reason.code, explanation=reason.explanation)
 
 
-def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency], errors: CheckErrors) -> Finding:
+def _finding(
+    sightings: Sequence[_Sighting], dependencies: Sequence[Dependency], details: FindingDetails, errors: CheckErrors
+) -> Finding:
     check, trial, weakness = sightings[0]
     finding = Finding(
         fingerprint=fingerprint(check.name, trial, weakness),
@@ -135,6 +143,7 @@ def _finding(sightings: Sequence[_Sighting], dependencies: Sequence[Dependency],
         evidence=weakness.evidence,
         further_evidence=tuple(sighting.weakness.evidence for sighting in sightings[1:]),
         replay=str(Replay.of(check.name, trial, weakness.cause)),
+        details=details,
     )
     by_name = {dependency.name: dependency for dependency in dependencies}
     dependency = by_name.get(finding.dependency, Dependency(finding.dependency, protocol=""))

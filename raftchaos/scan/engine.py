@@ -9,16 +9,17 @@ import asyncio
 import contextlib
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
-from raftchaos.errors import FaultRefused, ScanEnded, UsageError
+from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
 from raftchaos.model.api.scan_report import CaseStatus
 from raftchaos.scan.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
 from raftchaos.scan.check import BaseCheck, Judgment, Weakness
 from raftchaos.scan.coverage import Coverage, fingerprint
+from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.progress import FindingConfirmed, ScanEvent, TrialStarted
 from raftchaos.scan.replay import Replay
 from raftchaos.scan.results import Finding, ScanResult
@@ -31,6 +32,8 @@ _QUICK_TRIAL_SECONDS: Final = 0.5
 """A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
 _MAX_FAILED_REPRODUCTIONS: Final = 2
 """How often a weakness that does not reproduce is tried in one kind of trial of a request, before it is given up."""
+_LOCATING_SECONDS: Final = 30.0
+"""The time for all source locations, in addition to the budget. Each takes about half a second."""
 
 
 class _Reproduction(Enum):
@@ -51,6 +54,7 @@ class Engine:
         budget_seconds: The time after which the remaining cases are not tested.
         on_event: Receives the progress.
         replay: The only trial to run. Its check must be among `checks`.
+        collector: Gathers the logs and the source locations of findings.
     """
 
     def __init__(
@@ -60,7 +64,9 @@ class Engine:
         budget_seconds: float,
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         replay: Replay | None = None,
+        collector: DetailCollector | None = None,
     ) -> None:
+        self._collector = collector or DetailCollector(workload)
         self._workload = workload
         self._aftermath_checks = {
             check.name for check in checks if check.judges_aftermath and (replay is None or replay.check == check.name)
@@ -84,7 +90,7 @@ class Engine:
     async def run(self) -> ScanResult:
         """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
         started_at = now()
-        stopped_by = await self._run_within_budget()
+        stopped_by = await self._run_within(self._budget_seconds, self._scan())
         self._judge_last_revisions()
         self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
         cases = self._coverage.cases(stopped_by or Gap.CANCELED)
@@ -94,9 +100,11 @@ class Engine:
             stopped_by = Gap.CHECK_FAILED
         if stopped_by is None and self._has_unexplained_damage(findings):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
+        if findings and stopped_by is not Gap.CANCELED:
+            await self._run_within(_LOCATING_SECONDS, self._locate(findings))
         result = ScanResult(
             dependencies=dependencies,
-            findings=findings,
+            findings=self._coverage.findings(dependencies, self._collector.details()),
             cases=cases,
             undisturbed_dependencies=tuple(sorted(_dependencies_in_use(cases) - self._disturbed_dependencies)),
             trials=len(self._attempts),
@@ -109,13 +117,11 @@ class Engine:
         is_explained = any(finding.check in self._aftermath_checks for finding in findings)
         return bool(self._aftermath_checks) and self._workload.has_seen_damage() and not is_explained
 
-    async def _run_within_budget(self) -> Gap | None:
-        scanning = asyncio.create_task(self._scan())
+    async def _run_within(self, seconds: float, work: Coroutine[None, None, Gap | None]) -> Gap | None:
+        scanning = asyncio.create_task(work)
         cancellation = asyncio.create_task(self._canceled.wait())
         try:
-            await asyncio.wait(
-                [scanning, cancellation], timeout=self._budget_seconds, return_when=asyncio.FIRST_COMPLETED
-            )
+            await asyncio.wait([scanning, cancellation], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)
         finally:
             scanning.cancel()
             cancellation.cancel()
@@ -130,6 +136,7 @@ class Engine:
         """Run all trials, and return None, or the reason why that is impossible."""
         try:
             await self._workload.learn()
+            self._collector.note_normal_output()
             while batch := self._next_batch():
                 if batch := [trial for trial in batch if not self._skip_if_pointless(trial)]:
                     await self._judge_late_damage(batch)
@@ -141,6 +148,13 @@ class Engine:
         except ScanEnded:
             return Gap.CANCELED
         return None
+
+    async def _locate(self, findings: Sequence[Finding]) -> None:
+        """Look for the source locations. All cases are decided by now, so nothing that happens here changes them."""
+        try:
+            await self._collector.locate([finding.fingerprint for finding in findings])
+        except (ScanStopped, RaftchaosError, OSError) as error:
+            log.warning("Some findings have no source location: %s", error)
 
     # ---- Running
 
@@ -169,7 +183,10 @@ class Engine:
         planned_count = finished_count + len(self._agenda.pending)
         self._on_event(TrialStarted(first.site, self._agenda.planners_of(first), finished_count, planned_count))
         try:
-            for history in await self._workload.run(batch):
+            self._collector.note_output(())
+            histories = await self._workload.run(batch)
+            self._collector.note_output(batch)
+            for history in histories:
                 await self._conclude(history)
         except (UsageError, FaultRefused) as error:
             await self._workload.tracer.revert_all()
@@ -230,6 +247,7 @@ class Engine:
         if check.judges_aftermath:
             self._workload.note_damage(history)
         if is_new:
+            self._collector.note_finding(key, history, judgment)
             findings = self._coverage.findings(self._workload.dependencies())
             self._on_event(FindingConfirmed(next(finding for finding in findings if finding.fingerprint == key)))
 
@@ -265,6 +283,7 @@ class Engine:
         for _ in range(2):
             started_at = now()
             repetition = await self._workload.repeat(history, weakness.grace_seconds)
+            self._collector.note_output([history.trial])
             judgment = self._judge(check, repetition)
             if judgment is None and repetition.gap is None:
                 return _Reproduction.REFUTED

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import BaseCheck, DeploymentCheck
+from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.progress import ScanEvent
 from raftchaos.scan.replay import Replay
@@ -33,6 +34,7 @@ class ServicePhases:
         on_event: Callable[[ScanEvent], None] = lambda event: None,
         replay: Replay | None = None,
         sequences: Collection[str] = (),
+        collector: DetailCollector | None = None,
     ) -> None:
         self._workload = workload
         self._budget_seconds = budget_seconds
@@ -48,7 +50,7 @@ class ServicePhases:
             self._engine = Engine(workload, (), budget_seconds, on_event)
         else:
             request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
-            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay)
+            self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector)
         self._is_canceled = False
 
     def cancel(self) -> None:

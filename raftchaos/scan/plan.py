@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.errors import ErrorSpec, RaftchaosError
-from raftchaos.model.api.scan_report import AcceptedFinding
+from raftchaos.model.api.scan_report import AcceptedFinding, Severity
 from raftchaos.model.spec.application import ApplicationSpec
 from raftchaos.scan.check import BaseCheck
 from raftchaos.scan.settings import ScanSettings, WorkerSettings
@@ -87,6 +87,10 @@ class ScanPlan:
     """The known findings, which do not fail the scan."""
     accepts_all: bool = False
     """Whether all other findings are accepted too."""
+    fail_on: Severity = Severity.LOW
+    """The lowest severity of a new finding that fails the scan."""
+    locates: bool = True
+    """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
     is_dry_run: bool = False
     """Whether the scan ends once it knows its targets. It then starts no task, and sends no request that writes."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from raftchaos.model.api.finding_details import FindingDetails
 from raftchaos.model.api.scan_report import CaseStatus, Need, ScanReport, Severity
 from raftchaos.model.calls import CallKind
 from raftchaos.model.untouched import CAPTURE_FAILURES, UntouchedDestination
@@ -42,6 +43,7 @@ class Finding(Record, frozen=True, kw_only=True):
     """The ID that selects the first trial in another scan."""
     description: Description = Description("", "", "")
     """The result of the check's `describe`."""
+    details: FindingDetails = FindingDetails()
 
     @property
     def site(self) -> Site:

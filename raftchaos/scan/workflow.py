@@ -18,6 +18,7 @@ import contextlib
 import dataclasses
 import time
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +34,7 @@ from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks import invariant
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
+from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.phases import ServicePhases
@@ -54,6 +56,7 @@ from raftchaos.scan.replay import Replay
 from raftchaos.scan.report.summary import build_scan_report
 from raftchaos.scan.report.wording import describe_outcome
 from raftchaos.scan.results import ScannedRequest, ScanResult, SkippedRequest
+from raftchaos.scan.secrets import known_secrets
 from raftchaos.scan.targets.base import Target
 from raftchaos.scan.targets.http_service import (
     RestartableService,
@@ -61,7 +64,9 @@ from raftchaos.scan.targets.http_service import (
     exited_error,
     silent_command_error,
 )
-from raftchaos.scan.targets.process import ScannedCommand
+from raftchaos.scan.targets.inspector import Inspector
+from raftchaos.scan.targets.process import ScannedCommand, public_name
+from raftchaos.scan.targets.process_inspector import ProcessInspector
 from raftchaos.scan.tracer import now
 from raftchaos.scan.workloads.http import openapi, readiness
 from raftchaos.scan.workloads.http.path_values import EarlierResponse
@@ -123,6 +128,8 @@ class Scan:
         self._proxies = DependencyProxies((), (), None)
         self._on_notice: Callable[[ScanNotice], None] = lambda _: None
         self._suite: CommandSuite | PytestSuite | None = None
+        self._inspector: Inspector | None = None
+        self._started_at = datetime.now(UTC)
         self._suite_cleanup = contextlib.AsyncExitStack()
         self._document = _read_openapi_file(plan.openapi) if isinstance(plan.openapi, Path) else None
         self._origins = self._find_origins()
@@ -174,7 +181,11 @@ class Scan:
         async with contextlib.AsyncExitStack() as stack:
             command = None
             if plan.command:
-                command = await stack.enter_async_context(ScannedCommand(client, plan, on_notice))
+                command = ScannedCommand(client, plan, on_notice)
+                self._inspector = inspector = ProcessInspector(command)
+                if plan.locates and plan.worker is None:
+                    stack.enter_context(inspector.hooks_installed())
+                await stack.enter_async_context(command)
                 await stack.enter_async_context(self._suite_cleanup)
             configured = [proxy for proxy in proxies if not proxy.temporary or proxy in selected]
             self._proxies = DependencyProxies(configured, selected, command)
@@ -204,7 +215,14 @@ class Scan:
                 await workload.prepare()
                 if not workload.has_seen_calls:
                     raise self._no_dependency_error(command)
-                engine = Engine(workload, self._selection.checks, plan.settings.budget_seconds, on_event, self._replay)
+                engine = Engine(
+                    workload,
+                    self._selection.checks,
+                    plan.settings.budget_seconds,
+                    on_event,
+                    self._replay,
+                    self._collector(workload),
+                )
                 result = await self._run_engine(session, engine)
                 self.workload_error = workload.error
                 keeps_log = bool(result.findings) or result.stopped_by is not None
@@ -219,7 +237,13 @@ class Scan:
         if self._plan.accepts_all:
             for finding in self.result.findings:
                 accepted.setdefault(finding.fingerprint, AcceptedFinding(finding.fingerprint))
-        return build_scan_report(self.result, self.task_id, list(accepted.values()))
+        report = build_scan_report(self.result, self.task_id, list(accepted.values()), self._plan.fail_on)
+        subject = {
+            "Command": public_name(self._plan.command) if self._plan.command else "",
+            "Address": ", ".join(self._origins),
+            "Date": f"{self._started_at:%Y-%m-%d %H:%M} UTC",
+        }
+        return replace(report, facts=(*((label, text) for label, text in subject.items() if text), *report.facts))
 
     def _select_requests(self, service: Service) -> Service:
         """Leave out the requests that a replay does not need."""
@@ -238,7 +262,18 @@ class Scan:
         if self._suite is not None and self._replay is None:  # Tests are not deployed.
             checks = tuple(check for check in checks if isinstance(check, Check))
         sequences = {request.name for request in with_unique_names(self._declared) if len(request.steps) > 1}
-        return ServicePhases(workload, checks, self._plan.settings.budget_seconds, on_event, self._replay, sequences)
+        return ServicePhases(
+            workload,
+            checks,
+            self._plan.settings.budget_seconds,
+            on_event,
+            self._replay,
+            sequences,
+            self._collector(workload),
+        )
+
+    def _collector(self, workload: RequestWorkload | JobWorkload) -> DetailCollector:
+        return DetailCollector(workload, self._inspector, known_secrets(self._plan, self._declared))
 
     async def _run_engine(self, session: ScanSession, engine: Engine | ServicePhases) -> ScanResult:
         """Run the trials and finish the task. If this is canceled, the findings so far are stored all the same."""

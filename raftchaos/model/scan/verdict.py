@@ -11,7 +11,7 @@ class ScanTally(Record, frozen=True):
 
     new_findings: Count
     accepted_findings: Count
-    """The number of findings that the user has listed as known."""
+    """The number of findings that the user has listed as known, or tolerates because of their severity."""
     passed_cases: Count
     untested_cases: Count
     is_complete: bool

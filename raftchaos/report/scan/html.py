@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from raftchaos.model.api.finding_details import FindingDetails, details_of
 from raftchaos.model.api.scan_report import DependencyMatrix, ReportedFinding, ScanReport, TrialTable
 from raftchaos.report.html_page import data_table, definition_list, render_page, section, verdict_box, with_code_spans
 from raftchaos.report.markup import Markup, tag
+from raftchaos.report.scan.details import location_lines
 from raftchaos.report.scan.findings import acceptance_notes, new_findings, replay_advice
+from raftchaos.report.scan.sequence_diagram import sequence_diagram
 from raftchaos.report.text import format_duration
 
 
@@ -36,10 +39,23 @@ def _finding_item(finding: ReportedFinding) -> Markup:
         " ",
         tag("span", finding.severity, class_=f"severity {finding.severity}"),
         tag("p", finding.text),
+        *_details(details_of(finding)),
         tag("p", tag("b", "Fix: "), *with_code_spans(finding.fix)),
         tag("p", tag("b", "Replay: "), *with_code_spans(replay_advice(finding))),
         tag("p", "Fingerprint: ", tag("code", finding.fingerprint), class_="hint"),
     )
+
+
+def _details(details: FindingDetails) -> Iterable[Markup]:
+    if details.location:
+        yield tag("pre", "\n".join(location_lines(details.location)))
+    timelines = {"With the fault": details.timeline, "Normally": details.normal_timeline}
+    names = (event.dependency for events in timelines.values() for event in events)
+    if dependencies := list(dict.fromkeys(filter(None, names))):
+        diagrams = (sequence_diagram(title, events, dependencies) for title, events in timelines.items() if events)
+        yield tag("div", *diagrams, class_="sequences")
+    for line in details.log_lines:
+        yield tag("p", tag("b", "Service log: "), tag("code", line))
 
 
 def _matrix_section(matrix: DependencyMatrix) -> Markup | None:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from raftchaos.model.api.finding_details import details_of
 from raftchaos.model.api.scan_report import ScanReport
 from raftchaos.report.markdown import escape, escape_outside_code, table_lines
+from raftchaos.report.scan.details import detail_lines
 from raftchaos.report.scan.findings import acceptance_notes, new_findings, replay_advice
 
 
@@ -19,6 +21,9 @@ def _lines(report: ScanReport) -> Iterator[str]:
     for number, finding in enumerate(new_findings(report), start=1):
         yield from ("", f"## {number}. {escape(finding.title)} ({finding.severity})")
         yield from ("", escape(finding.text))
+        if details := detail_lines(details_of(finding)):
+            # Unlike a fenced block of code, an indented one cannot be ended by its content.
+            yield from ("", *(f"    {' '.join(line.splitlines())}" for line in details))
         yield from ("", f"**Fix:** {escape_outside_code(finding.fix)}")
         yield from ("", f"**Replay:** {escape_outside_code(replay_advice(finding))}")
     matrix = report.matrix

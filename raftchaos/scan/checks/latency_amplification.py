@@ -1,18 +1,20 @@
-"""The latency amplification check: a request must not make so many calls in sequence that a small delay adds up.
+"""The latency amplification check: a request must not repeat a call in sequence so often that a small delay adds up.
 
-The usual cause is the N+1 query problem. Calls that are pipelined or concurrent share their delay, and pass.
+This is the N+1 query problem. Calls that are pipelined or concurrent share their delay, and pass. Many different calls
+have no simple fix, so the matrix only shows their number.
 """
 
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.model.api.scan_report import Severity
-from raftchaos.model.calls import Call
+from raftchaos.model.calls import Call, CallKind
 from raftchaos.model.scan.trials import TrialFault
-from raftchaos.records.record import Count, Finite
+from raftchaos.records.record import Count, Finite, Text
 from raftchaos.report import fixes
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import WHOLE_DEPENDENCY, Check, Evidence, Judgment, Plan, Weakness
@@ -27,6 +29,8 @@ from raftchaos.scan.results import Dependency, Description, Finding
 
 _MIN_SEQUENTIAL_CALLS: Final = 20
 """The length of a sequence that makes a finding. Ordinary requests that use an ORM make up to about 15 calls."""
+_MIN_REPETITIONS: Final = 10
+"""How many calls of that sequence must be the same statement. That is a loop over a small page of results."""
 _ADDED_LATENCY_SECONDS: Final = 0.02
 """The round-trip time to a database in a neighboring region, or to a busy one."""
 _ENDED_EARLY: Final = NotTested("ended_early", "the added latency made the request fail before its last call")
@@ -40,6 +44,8 @@ class SequentialCalls(Evidence, frozen=True, tag="sequential_calls"):
     """The delay that was added to each call."""
     normal_seconds: Finite
     slowed_seconds: Finite
+    repeated_call: Text
+    repetitions: Count
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -51,6 +57,10 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
     elif not profile.is_concurrent:
         # A command stands for an unknown number of requests, so the number of its calls means nothing.
         yield Gap.NOT_CONCURRENT
+    elif all(other.max_count < _MIN_REPETITIONS for other in calls):
+        yield NotApplicable("no_repetition", f"the request makes no call {_MIN_REPETITIONS} times")
+    elif gap := traits_of(call.protocol).unreadable:
+        yield gap
     elif sum(other.count for other in calls if other.is_regular) >= _MIN_SEQUENTIAL_CALLS:
         fault = TrialFault("latency", call.dependency, "latency", {"latencyMs": 1000 * _ADDED_LATENCY_SECONDS})
         yield Trial(profile.name, call.dependency, (fault,), Stage.SLOW)
@@ -62,19 +72,33 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
 
 def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Judgment:
     trial = history.trial
-    if not trial.has_fault("latency"):
+    if not trial.has_fault("latency") or trial.call:
         return None
     calls = [call for call in history.calls if call.proxy == trial.dependency and profile.distinct_call(call)]
     # Calls after the response do not delay it.
     responded_at = history.sent_at + history.seconds
-    length = _longest_sequence(call for call in calls if call.started_at < responded_at)
-    if length < _MIN_SEQUENTIAL_CALLS:
+    calls = [call for call in calls if call.started_at < responded_at]
+    length = _longest_sequence(calls)
+    repeated = _most_repeated(calls)
+    if length < _MIN_SEQUENTIAL_CALLS or _longest_sequence(repeated) < _MIN_REPETITIONS:
         return None if history.outcome.is_good else _ENDED_EARLY
     # The learned time can be much too long, because it was measured while the service was still warming up.
     seconds_without_delay = max(history.seconds - length * _ADDED_LATENCY_SECONDS, 0.0)
     normal_seconds = min(profile.seconds, seconds_without_delay)
-    evidence = SequentialCalls(length, _ADDED_LATENCY_SECONDS, normal_seconds, history.seconds)
-    return Weakness(Severity.LOW, evidence, profile.name)
+    typical = repeated[len(repeated) // 2]  # The first and the last may be outside of the loop.
+    evidence = SequentialCalls(
+        length, _ADDED_LATENCY_SECONDS, normal_seconds, history.seconds, typical.name, len(repeated)
+    )
+    return Weakness(Severity.LOW, evidence, profile.name, call=typical)
+
+
+def _most_repeated(calls: Iterable[Call]) -> list[Call]:
+    """Return the calls of the statement that occurs most often in sequence."""
+    by_statement = defaultdict(list)
+    for call in calls:
+        if call.kind in (CallKind.READ, CallKind.WRITE, CallKind.UNKNOWN):
+            by_statement[call.statement or call.name].append(call)
+    return max(by_statement.values(), key=_longest_sequence, default=[])
 
 
 def _longest_sequence(calls: Iterable[Call]) -> int:
@@ -105,14 +129,15 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         title=f"Amplified latency of {name}: {without_backticks(finding.cause)}",
         text=f"{request} makes {evidence.calls} {unit} to {name} in sequence, which turn a delay of "
         f"{precise_duration(evidence.added_latency_seconds)} into "
-        f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}.",
+        f"{precise_duration(evidence.slowed_seconds - evidence.normal_seconds)}. "
+        f"{evidence.repetitions} of them are {evidence.repeated_call}.",
         fix=paragraph(fixes.make_fewer_calls(name, unit), client_advice(dependency).batching),
     )
 
 
 CHECK = Check(
     name="latency_amplification",
-    summary="A request does not make so many calls in sequence that a small delay adds up.",
+    summary="A request does not repeat a call in sequence so often that a small delay adds up.",
     plan=plan,
     judge=judge,
     describe=describe,

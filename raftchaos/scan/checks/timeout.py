@@ -26,6 +26,8 @@ class StillWaiting(Evidence, frozen=True, tag="still_waiting"):
     waited_seconds: Finite
     is_connecting: bool = False
     """Whether the call sets up a connection."""
+    gave_up_after_seconds: Finite | None = None
+    """When the request ended by itself, if that was soon after the scan's timeout."""
 
 
 def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> Plan:
@@ -74,8 +76,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     if trial.stage is Stage.SINGLE_FAILURE and trial.has_fault("http_error"):
         return None
     call = profile.all_calls.get((trial.dependency, trial.call))
-    evidence = StillWaiting(history.seconds, is_connecting=call is not None and call.is_setup)
-    return Weakness(Severity.MEDIUM, evidence, is_reproduced=history.was_repeated)
+    evidence = StillWaiting(history.seconds, call is not None and call.is_setup, history.late_response_seconds)
+    severity = Severity.MEDIUM if history.late_response_seconds is None else Severity.LOW
+    return Weakness(severity, evidence, is_reproduced=history.was_repeated)
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:
@@ -85,6 +88,12 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
     awaited = f"a new connection to {name}" if evidence.is_connecting else name
     if finding.site.call:
         awaited += f" ({finding.site.call})"
+    if evidence.gave_up_after_seconds is not None and finding.severity is Severity.LOW:
+        return Description(
+            title=f"Long timeout for {name}",
+            text=f"{request} gave up on {awaited} only after {format_duration(evidence.gave_up_after_seconds)}.",
+            fix="Shorten that timeout or, if your clients wait that long, raise the scan's `--timeout`.",
+        )
     return Description(
         title=f"Missing or long timeout for {name}",
         text=f"{request} was still waiting for {awaited} after {format_duration(evidence.waited_seconds)}.",

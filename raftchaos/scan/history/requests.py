@@ -76,12 +76,16 @@ class History:
     wrong_responses: tuple[Response, ...] | None = None
     """The responses that were still wrong after the time to recover, or None if none could be compared."""
     verification: Verification | None = None
+    calls_until_held: tuple[Call, ...] = ()
+    """If requests overlapped, the calls up to the held one. They are only good enough for the report."""
     bystanders: tuple[Response, ...] = ()
     recovery: Recovery = Recovery()
     failed_sends: int = 0
     """The number of sends that failed, if the trial keeps sending."""
     has_pending_call: bool = False
     """Whether the client had neither closed the connection of a held call, nor canceled the call, by the end."""
+    late_response_seconds: float | None = None
+    """When a request that was still waiting for a held call gave up, if it did so soon afterward."""
     was_repeated: bool = False
     """Whether a repetition ran at the same time, and was also still waiting at the end."""
     has_all_calls: bool = True

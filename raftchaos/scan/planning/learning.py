@@ -161,6 +161,8 @@ class RequestProfile(RequestTraits):
     """How long after the response the last regular call ends."""
     last_calls: tuple[Call, ...] = ()
     """All calls of the last send that have the name of a regular call, in order."""
+    last_sent_at: float = 0.0
+    last_responded_at: float = 0.0
     other_calls: tuple[DistinctCall, ...] = ()
     """The calls that are not regular; see `raftchaos.scan.planning.irregular_calls`."""
     connections: frozenset[tuple[str, int]] = frozenset()
@@ -282,6 +284,8 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         occasional_calls=frozenset(keys_in_flight - regular.keys() - background_keys - keys_between_sends),
         linger_seconds=max([last.responded_at, *ends]) - last.responded_at,
         last_calls=last_calls,
+        last_sent_at=last.sent_at,
+        last_responded_at=last.responded_at,
         connections=frozenset(
             (call.proxy, call.connection) for sample in samples for call in sample.calls if call_key(call) in regular
         ),

@@ -14,7 +14,7 @@ That has two consequences:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from raftchaos.model.calls import Call, CallOutcome
@@ -31,6 +31,8 @@ _REACTION_FACTOR: Final = 3.0
 """A request counts as blocked if it does not move within this time plus this multiple of its normal time."""
 _LATE_CALL_SECONDS: Final = 0.1
 """How long a call that has not come by the time of the response is still awaited."""
+_OVERTIME_SHARE: Final = 0.25
+"""The share of the scan's timeout by which a hold is extended, to tell a slightly longer timeout from none."""
 _SEND_TIMEOUT_FACTOR: Final = 10.0
 """The multiple of the scan's timeout after which a send would give up by itself. The round ends long before that."""
 
@@ -67,6 +69,7 @@ class HeldCalls:
         await self._tracer.refresh()
         for launch in self._launches:
             self.histories[launch.trial.key] = self._observe(launch)
+        await self._await_late_responses()
         await self._release_in_stages()
         await self._sends.wait(self._sends.started, max(profile.patience_seconds for profile in profiles))
 
@@ -126,14 +129,30 @@ class HeldCalls:
 
     def _observe(self, launch: _Launch) -> History:
         response = launch.send.response()
+        profile = self._knowledge.profiles[launch.trial.request]
+        calls = profile.own_calls(self._tracer.calls_since(launch.send.sent_at), self._knowledge.background)
+        held_call = self._held_call(launch)
         return History(
             launch.trial,
             response.outcome,
             response.seconds,
             took_effect=True,
+            calls_until_held=tuple(call for call in calls if held_call is not None and call.id <= held_call.id),
+            sent_at=launch.send.sent_at,
             has_pending_call=self._is_call_pending(launch),
             was_repeated=launch.repetition is not None and not launch.repetition.send.has_ended,
         )
+
+    async def _await_late_responses(self) -> None:
+        waiting = [launch for launch in self._launches if not launch.send.has_ended]
+        overtime = _OVERTIME_SHARE * self._knowledge.settings.timeout_seconds
+        await self._sends.wait([launch.send for launch in waiting], overtime)
+        await self._tracer.refresh()
+        for launch in (launch for launch in waiting if launch.send.has_ended):
+            history = self.histories[launch.trial.key]
+            self.histories[launch.trial.key] = replace(history, late_response_seconds=launch.send.response().seconds)
+            if len({other.trial.dependency for other in self._launches}) > 1:
+                self._withdraw([launch])  # It may have waited for another dependency, which no release can show now.
 
     async def _release_in_stages(self) -> None:
         """Revert the faults, and withdraw the histories of requests that were waiting for other trials."""

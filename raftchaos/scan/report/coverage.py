@@ -25,6 +25,7 @@ _NEED_LABELS: Final = {
 }
 _MAX_LISTED_OWN_PORTS: Final = 2
 """A service may have a helper or two on fixed ports, which the user will recognize."""
+_NOTABLE_CALL_COUNT: Final = 10
 _LEGEND: Final = (
     "A request fails without a required dependency, and works without an optional one. "
     "Degraded: it succeeds, but its response loses content. Fallback: it is called while another one is down."
@@ -88,7 +89,7 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
     rows = []
     for request in result.requests:
         needs = {need.dependency: need for need in request.needs}
-        cells = (_matrix_cell(needs.get(name, DependencyNeed(name, Need.UNKNOWN))) for name in dependencies)
+        cells = (_matrix_cell(needs.get(name, DependencyNeed(name, Need.UNKNOWN)), request) for name in dependencies)
         rows.append(MatrixRow(request.name, tuple(cells)))
     notes = (
         f"{request_label(request.name)} fails when {' and '.join(combination)} are down together."
@@ -108,13 +109,16 @@ def _describe_leftover(leftover: Leftover) -> str:
     )
 
 
-def _matrix_cell(need: DependencyNeed) -> MatrixCell:
+def _matrix_cell(need: DependencyNeed, request: ScannedRequest) -> MatrixCell:
     text = _NEED_LABELS[need.need]
     if need.outcome is not None:
         if need.outcome.kind is OutcomeKind.BAD_STATUS:
             text += f" ({need.outcome.status})"
         elif need.outcome.kind is OutcomeKind.NO_RESPONSE:
             text += f" (waits over {format_duration(need.seconds)})"
+    call_count = sum(call.count for call in request.calls if call.dependency == need.dependency)
+    if call_count >= _NOTABLE_CALL_COUNT:
+        text += f", {call_count} calls"
     return MatrixCell(need.need, text)
 
 

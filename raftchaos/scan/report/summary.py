@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from raftchaos.model.api.finding_details import DetailedFinding
 from raftchaos.model.api.scan_report import (
     FORMAT_VERSION,
     AcceptedFinding,
@@ -50,18 +51,24 @@ _EARLY_ENDINGS: Final = {
 }
 
 
-def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = ()) -> ScanReport:
-    """Return the report of a scan. The findings that are listed in `accepted` do not fail it."""
+def build_scan_report(
+    result: ScanResult, task_id: str = "", accepted: Sequence[AcceptedFinding] = (), fail_on: Severity = Severity.LOW
+) -> ScanReport:
+    """Return the report of a scan. Findings that are `accepted`, or less severe than `fail_on`, do not fail it."""
     accepted_by_fingerprint = {entry.fingerprint: entry for entry in accepted}
     findings = [_describe(finding, accepted_by_fingerprint.get(finding.fingerprint)) for finding in result.findings]
     findings.sort(key=lambda finding: (finding.accepted is not None, list(Severity).index(finding.severity)))
     found_fingerprints = {finding.fingerprint for finding in findings}
-    tally = _tally(result, findings)
+    tolerated_severities = () if result.is_replay else list(Severity)[list(Severity).index(fail_on) + 1 :]
+    tally = _tally(result, findings, tolerated_severities)
+    summary = _summary(result, findings)
+    if tolerated_severities:
+        summary += f" Findings below the severity {fail_on} do not fail this scan."
     return ScanReport(
         format_version=FORMAT_VERSION,
         task_id=task_id,
         verdict=tally.verdict,
-        summary=_summary(result, findings),
+        summary=summary,
         findings=tuple(findings),
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
@@ -77,8 +84,13 @@ def build_scan_report(result: ScanResult, task_id: str = "", accepted: Sequence[
 
 
 def with_result(report: ScanReport, result: ScanResult) -> ReportWithResult:
-    """Return a report together with its data, for JSON on the user's machine."""
-    return ReportWithResult(**msgspec.structs.asdict(report), result=result)
+    """Return a report together with its data and the details of its findings, for the user's machine only."""
+    details = {finding.fingerprint: finding.details for finding in result.findings}
+    findings = tuple(
+        DetailedFinding(**msgspec.structs.asdict(finding), details=details[finding.fingerprint])
+        for finding in report.findings
+    )
+    return ReportWithResult(**msgspec.structs.asdict(report) | {"findings": findings}, result=result)
 
 
 def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFinding:
@@ -97,8 +109,8 @@ def _describe(finding: Finding, accepted: AcceptedFinding | None) -> ReportedFin
     )
 
 
-def _tally(result: ScanResult, findings: Sequence[ReportedFinding]) -> ScanTally:
-    accepted_count = sum(finding.accepted is not None for finding in findings)
+def _tally(result: ScanResult, findings: Sequence[ReportedFinding], tolerated: Sequence[Severity]) -> ScanTally:
+    accepted_count = sum(finding.accepted is not None or finding.severity in tolerated for finding in findings)
     passed_count = len(result.passed)
     if result.is_replay:  # A fix can make a check inapplicable, as when the write has become idempotent.
         passed_count += sum(case.status is CaseStatus.NOT_APPLICABLE for case in result.cases)

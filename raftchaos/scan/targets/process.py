@@ -29,13 +29,14 @@ _TAIL_BYTES: Final = 2_000
 """How much of the command's output an error message quotes. This is about one screen."""
 _MAX_LOG_BYTES: Final = 16 * 2**20
 """The size at which the log is shortened. A service in a retry loop can write that much in a few seconds."""
+_MAX_READ_BYTES: Final = 2**18
 _KEPT_LOG_BYTES: Final = 2**20
 _LOG_CHECK_SECONDS: Final = 0.5
 _STOP_GRACE_SECONDS: Final = 1.0
 """The time between SIGTERM and SIGKILL at the end. A service may otherwise wait long for requests that hang."""
 
 
-def _public_name(command: Sequence[str]) -> str:
+def public_name(command: Sequence[str]) -> str:
     """Return the program and the arguments that name files, such as tests. Any other argument may be a secret."""
     program, *arguments = command
     paths = [argument for argument in arguments if os.path.exists(argument.partition("::")[0])]
@@ -64,6 +65,9 @@ class LoggedCommand:
         self._ca_files = ca_files
         self._environment: dict[str, str] = {}
         """The process keeps a reference to this, and reads it at each start."""
+        self.adjust_environment: Callable[[Mapping[str, str]], Mapping[str, str]] = lambda environment: {}
+        """Returns the variables to change in the environment of each start."""
+        self._read_offset = 0
         self._keeps_log = False
         self._signaled: list[psutil.Process] = []
         self._cleanup = contextlib.AsyncExitStack()
@@ -112,6 +116,13 @@ class LoggedCommand:
     def clear_log(self) -> None:
         """Discard the output so far."""
         self._log.truncate(0)
+        self._read_offset = 0
+
+    def take_output(self) -> str:
+        """Return the output since the previous call, or its beginning if it is long."""
+        output = os.pread(self._log.fileno(), _MAX_READ_BYTES, self._read_offset)
+        self._read_offset = os.fstat(self._log.fileno()).st_size
+        return output.decode(errors="replace")
 
     def describe_output(self) -> str:
         """Return a clause for an error message that quotes the end of the output. A longer log is kept."""
@@ -132,6 +143,7 @@ class LoggedCommand:
         """
         self._environment.clear()
         self._environment.update(os.environ, **(variables or {}))
+        self._environment.update(self.adjust_environment(self._environment))
         if self._process is not None:
             await self.stop()
             await self._process.start()
@@ -180,6 +192,13 @@ class LoggedCommand:
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
 
+    def processes(self) -> list[psutil.Process]:
+        """Return the command and its descendants."""
+        if self._process is not None and self._process.supervisor_pid is not None:
+            with contextlib.suppress(psutil.NoSuchProcess):
+                return psutil.Process(self._process.supervisor_pid).children(recursive=True)
+        return []
+
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
         """Suspend the command and its descendants within a block, except for those that belong to another user."""
@@ -209,7 +228,7 @@ class ScannedCommand(LoggedCommand):
         from raftchaos.capture.session import Capture  # A scan without a command must not need Linux.
 
         super().__init__(plan.command, plan.ca_files)
-        self.name = _public_name(plan.command)
+        self.name = public_name(plan.command)
         self.capture: Capture = Capture(client, hosts=plan.hosts)
         self.is_captured = True
         """Whether connections are captured. It is known once the command has been started."""

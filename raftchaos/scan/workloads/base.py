@@ -6,9 +6,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import Generic, Protocol, TypeVar
 
+from raftchaos.model.api.finding_details import TimelineEvent
+from raftchaos.model.calls import Call
 from raftchaos.scan.cases import AnyTrial, Exemption, Gap, Site
 from raftchaos.scan.check import BaseCheck, Judgment
+from raftchaos.scan.evidence.stacks import Stack
 from raftchaos.scan.results import Dependency, ScanResult
+from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.tracer import Tracer
 
 
@@ -118,6 +122,16 @@ class Workload(ABC, Generic[CheckT, TrialT, HistoryT]):
 
     def note_damage(self, history: HistoryT) -> None:
         """Take into account that the aftermath of a trial is a finding."""
+
+    # ---- The result
+
+    def timelines(self, history: HistoryT) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        """Return the events of a trial, and those of the same work without faults."""
+        return (), ()
+
+    async def waiting_stacks(self, history: HistoryT, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
+        """Hold a call, by default that of the trial, and return the stacks that wait for it."""
+        return ()
 
     def dependencies(self) -> tuple[Dependency, ...]:
         """Return the dependencies to which the target has connected."""

@@ -13,9 +13,12 @@ import msgspec
 
 from raftchaos.core.ports.scan import ScanSession
 from raftchaos.errors import FaultRefused, UsageError
-from raftchaos.model.calls import CallKind
+from raftchaos.model.api.finding_details import TimelineEvent
+from raftchaos.model.calls import Call, CallKind
 from raftchaos.scan.cases import Exemption, Gap, NotApplicable, NotTested, ScanStopped, Site
 from raftchaos.scan.check import Check, Judgment, Plan
+from raftchaos.scan.evidence.stacks import Stack
+from raftchaos.scan.evidence.timeline import timeline
 from raftchaos.scan.history.outcomes import OutcomeKind
 from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning import faults, interruptions, matrix
@@ -27,6 +30,7 @@ from raftchaos.scan.planning.trials import Preparation, Procedure, Stage, Trial
 from raftchaos.scan.procedures.deployment.service import DeployedService
 from raftchaos.scan.procedures.health import Health
 from raftchaos.scan.procedures.learn import WarmUp, learn, learn_cold_start
+from raftchaos.scan.procedures.locate import Locator, locating_trial
 from raftchaos.scan.procedures.request import ScanRequest
 from raftchaos.scan.procedures.send import TrialRunner
 from raftchaos.scan.procedures.verify import Verifier
@@ -34,6 +38,7 @@ from raftchaos.scan.progress import LearningFinished, ScanEvent
 from raftchaos.scan.results import Dependency, LearnedCall, Leftover, ScannedRequest, ScanResult, SkippedRequest
 from raftchaos.scan.settings import ScanSettings
 from raftchaos.scan.targets.base import Target
+from raftchaos.scan.targets.inspector import Inspector
 from raftchaos.scan.tracer import Tracer, now
 from raftchaos.scan.workloads.base import Workload
 from raftchaos.scan.workloads.deployment import DeploymentWorkload
@@ -351,6 +356,26 @@ class RequestWorkload(Workload[Check, Trial, History]):
         """Return the workload that continues with what this one has learned."""
         service = DeployedService(self._requests, self.tracer, self._health, self._knowledge, self._service.warm_up)
         return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
+
+    def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        profile = self._knowledge.profiles[history.trial.request]
+        calls = history.calls or history.calls_until_held
+        sent_at = history.sent_at or min((call.started_at for call in calls), default=0.0)
+        normal_seconds = profile.last_responded_at - profile.last_sent_at
+        return (
+            timeline(calls, sent_at, history.outcome, history.seconds),
+            timeline(profile.last_calls, profile.last_sent_at, profile.outcome, normal_seconds),
+        )
+
+    async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
+        name = history.trial.request
+        trial = locating_trial(history, call, self._knowledge.profiles[name])
+        if trial is None:
+            return ()
+        await self._health.ensure([name])
+        if trial.context:
+            self._health.note_faults(trial)
+        return await Locator(self._requests[name], self.tracer, self._knowledge, inspector).waiting_stacks(trial)
 
     def dependencies(self) -> tuple[Dependency, ...]:
         background_keys = sorted(self._knowledge.background.keys | self._knowledge.background_calls.keys())

@@ -118,6 +118,7 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
     assert (document["formatVersion"], document["taskId"], document["verdict"]) == (2, "scan-1", "failed")
     assert [reported["severity"] for reported in document["findings"]] == ["high", "medium"]
     assert document["findings"][0].keys() == {
+        "details",
         "fingerprint",
         "check",
         "severity",

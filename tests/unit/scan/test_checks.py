@@ -347,6 +347,13 @@ def test_latency_amplification(pause, seconds, is_amplified):
     assert (result and result.calls) == (45 if is_amplified else None)
 
 
+def test_many_different_statements_are_no_finding():
+    queries = [sql("SELECT orders", statement=f"SELECT c{number} FROM orders") for number in range(45)]
+    request = profile("GET /orders", queries)
+    (trial,) = planned(latency_amplification, request)
+    assert not evidence(latency_amplification, request, trial, seconds=1.0, calls=in_sequence(queries, 0.0, 0.02))
+
+
 def test_latency_amplification_is_found_although_the_service_was_slow_while_it_was_learned():
     request = dataclasses.replace(profile("GET /catalog", [QUERY] * 45), seconds=0.8)
     (trial,) = planned(latency_amplification, request)

@@ -834,3 +834,15 @@ async def test_a_retry_with_new_content_must_respect_retry_after(dependencies: D
     checks = select_checks(Check, only=["retry_storm"]).checks
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
     assert fingerprints(result) == {"retry_storm:a:retry_after_ignored"}
+
+
+@pytest.mark.parametrize(("timeout", "severity"), [(11.5, Severity.LOW), (None, Severity.MEDIUM)])
+async def test_a_slightly_longer_timeout_is_told_from_none(
+    dependencies: Dependencies, timeout: float | None, severity: Severity
+) -> None:
+    async def cart() -> int:
+        return 200 if await dependencies.call("a", timeout) else 503
+
+    checks = select_checks(Check, only=["timeout"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(), checks=checks).run()
+    assert [finding.severity for finding in result.findings] == [severity]

@@ -1,0 +1,50 @@
+"""The details of a finding as lines of plain text, for a fixed-width font."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from raftchaos.model.api.finding_details import FindingDetails, SourceLine, TimelineEvent
+
+_MAX_TEXT_LENGTH: Final = 72
+
+
+def detail_lines(details: FindingDetails) -> list[str]:
+    """Return the location, the timelines and the log. The text comes from the service, and is not escaped."""
+    lines = location_lines(details.location)
+    if details.timeline:
+        lines += ["With the fault:", *_timeline_lines(details.timeline)]
+    if details.normal_timeline:
+        lines += ["Normally:", *_timeline_lines(details.normal_timeline)]
+    return lines + [f"Service log: {line}" for line in details.log_lines]
+
+
+def location_lines(location: Sequence[SourceLine]) -> list[str]:
+    """Return the line that makes the call with its code, and the positions of its callers."""
+    if not location:
+        return []
+    innermost, *callers = location
+    code = f"  {innermost.line:>5} | {innermost.text}"
+    return [_position(innermost), code, *(f"  called from {_position(caller)}" for caller in callers)]
+
+
+def event_label(event: TimelineEvent) -> str:
+    """Return the text of an event with its count. A long statement loses its middle, where the columns are."""
+    half = _MAX_TEXT_LENGTH // 2
+    text = event.text if len(event.text) <= _MAX_TEXT_LENGTH else f"{event.text[:half]}…{event.text[1 - half :]}"
+    return text if event.count == 1 else f"{text} ({event.count} times)"
+
+
+def _position(source: SourceLine) -> str:
+    return f"{source.file}:{source.line} in {source.function}" if source.function else f"{source.file}:{source.line}"
+
+
+def _timeline_lines(events: Sequence[TimelineEvent]) -> list[str]:
+    width = max(len(event.dependency) for event in events)
+    lines = []
+    for event in events:
+        subject = f"{event.dependency:<{width}}  " if event.dependency else ""
+        fault = f"  <- {event.fault}" if event.fault else ""
+        lines.append(f"  {event.offset_ms:>5} ms  {subject}{event_label(event)}{fault}")
+    return lines

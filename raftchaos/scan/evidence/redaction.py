@@ -1,0 +1,86 @@
+"""Removes secrets from the service's logs and source lines, since reports end up in CI and in pull requests.
+
+The secrets that the scan knows are removed wherever they occur. Any other is recognized only by its surroundings, so
+everything that is written like a value is removed too: quoted text, queries, and words that mix letters and digits.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Final
+from urllib.parse import quote, quote_plus, unquote
+
+_MASK: Final = "…"
+_MIN_SECRET_LENGTH: Final = 4
+_MAX_LINE_LENGTH: Final = 200
+_MAX_EXAMINED_LENGTH: Final = 2_000
+"""This bounds the time that the patterns take. A value that is cut off there is masked up to the end."""
+_CREDENTIAL_WORD: Final = r"(?:pass|pwd|secret|token|key|auth|cookie|credential|signature|session.?id)"
+_URL_PASSWORD: Final = re.compile(r"://[^\s/:]*:(\S+)@")
+_QUOTED: Final = re.compile(r"""(?:(?<=\b[bfruBEFNRUX])|(?<!\w))(?P<quote>"{3}|["'`]).*""")
+_STRING: Final = re.compile(r"""("{3}|'{3}|["'`])(?:\\.|(?!\1).)*(\1|$)""")
+_VALUES: Final = (
+    (re.compile(r"(?<=://)\S+(?=@)|(?<=\S\?)[\w%[\].-]+=\S*"), _MASK),  # A URL's user and query.
+    (re.compile(r"(?i)\b(bearer|basic) \S+"), rf"\1 {_MASK}"),
+    (re.compile(r"(?<=\)=\().*|(?<=row contains \().*|\$\w*\$.*"), _MASK),  # PostgreSQL's details and dollar quotes.
+    (re.compile(r"\b\d{6,}\b"), _MASK),
+)
+_LOGGED_VALUES: Final = (
+    (re.compile(rf"(?i)({_CREDENTIAL_WORD}[\w-]{{0,20}}(?<!error)(?<!exception)\s*[=:]\s*).*"), rf"\1{_MASK}"),
+    (re.compile(r"(?i)\b((?:params|parameters|values|args|headers)\b\s*[=:(\[{]).*"), rf"\1{_MASK}"),
+    # A word before a dot is a module, such as psycopg2.
+    (re.compile(r"(?i)(?<![\w+-])(?=[\w+-]*\d)(?=[\w+-]*[a-z])(?:[\w+-]{16,}|[\w+-]{7,}+(?!\.[a-z]))"), _MASK),
+)
+
+
+def secrets_in(settings: Mapping[str, str]) -> list[str]:
+    """Return the values that are named like credentials, and the passwords within connection strings."""
+    secrets = []
+    for name, value in settings.items():
+        if re.search(_CREDENTIAL_WORD, name, re.IGNORECASE) and name not in ("PWD", "OLDPWD"):
+            secrets.append(value)
+        secrets += _URL_PASSWORD.findall(value)
+        secrets += re.findall(rf"(?i){_CREDENTIAL_WORD}\w{{0,20}}[= ]([^\s;&]+)", value)
+    return secrets
+
+
+class Redactor:
+    """Masks known secrets, also if they are URL-encoded, and whatever may be an unknown one."""
+
+    def __init__(self, secrets: Iterable[str] = ()) -> None:
+        # A header such as `Cookie: a=b; c=d` is often logged in parts.
+        parts = {part for secret in secrets for part in (secret, *re.findall(r"[= ]([^\s;,=]+)(?=[;,]|=*$)", secret))}
+        forms = {form for part in parts for form in (part, unquote(part), quote(part, safe=""), quote_plus(part))}
+        self._secrets = sorted((form for form in forms if len(form) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
+
+    def known_secrets(self, text: str) -> str:
+        """Return a text without the secrets that the scan knows."""
+        for secret in self._secrets:
+            text = text.replace(secret, _MASK)
+        return text
+
+    def source_line(self, text: str) -> str:
+        """Return a line of code without its comment and the contents of its strings."""
+        code = _STRING.sub(rf"\1{_MASK}\2", text.strip()[:_MAX_EXAMINED_LENGTH])
+        return _without(self.known_secrets(re.sub(r"\s+(#|//).*", "", code)), _VALUES)
+
+    def log_line(self, text: str) -> str:
+        """Return a line of output without the values in it."""
+        examined = self.known_secrets(text).strip()[:_MAX_EXAMINED_LENGTH]
+        return _without(_QUOTED.sub(_mask_quoted, examined), _VALUES + _LOGGED_VALUES)
+
+
+def _without(text: str, patterns: Iterable[tuple[re.Pattern[str], str]]) -> str:
+    for pattern, replacement in patterns:
+        text = pattern.sub(replacement, text)
+    return text if len(text) <= _MAX_LINE_LENGTH else text[:_MAX_LINE_LENGTH] + _MASK
+
+
+def _mask_quoted(match: re.Match[str]) -> str:
+    """Mask all from the first quotation mark to the last. Logs nest quotes without escapes, so pairs mean little."""
+    text = match[0]
+    marks = [mark for mark in "\"'`" if mark in text]
+    if any(text.count(mark) % 2 for mark in marks):
+        return match["quote"] + _MASK
+    return match["quote"] + _MASK + match["quote"] + text[max(map(text.rindex, marks)) + 1 :]

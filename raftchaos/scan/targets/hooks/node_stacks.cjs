@@ -1,0 +1,111 @@
+// Reports where the pending promises of a Node.js process were created. It is loaded with `--require`.
+// Only those of incoming requests are tracked, and only while the scan takes snapshots, during which no trial runs.
+"use strict";
+
+const { AsyncLocalStorage } = require("async_hooks");
+const { channel } = require("diagnostics_channel");
+const fs = require("fs");
+const path = require("path");
+const { SourceMap } = require("module");
+const { fileURLToPath } = require("url");
+const { promiseHooks } = require("v8");
+const { isMainThread } = require("worker_threads");
+
+const EXCHANGE_FOLDER = path.join(__dirname, "private");
+const IDLE_POLL_MS = 100;
+const ACTIVE_POLL_MS = 5;
+const MAX_FRAMES = 40;
+const MAX_PROMISES = 20000;
+const FRAME = /^\s+at (?:async )?(?:(.*?) \()?((?:file:\/\/)?\/.*|node:.*undici):(\d+):(\d+)\)?$/;
+const schedule = setTimeout; // Tests may install fake timers later.
+
+const requestStarts = channel("http.server.request.start");
+const isInRequest = new AsyncLocalStorage();
+const enterRequest = () => isInRequest.enterWith(true);
+const pending = new Map();
+const sourceMaps = new Map();
+let stopTracking = null;
+let answered = 0;
+
+function track(promise) {
+  if (!isInRequest.getStore() || pending.size >= MAX_PROMISES) return;
+  const creation = { createdAt: Date.now() / 1000 };
+  const limit = Error.stackTraceLimit;
+  Reflect.set(Error, "stackTraceLimit", MAX_FRAMES); // Unlike an assignment, this does not throw if `Error` is frozen.
+  Error.captureStackTrace(creation, track);
+  Reflect.set(Error, "stackTraceLimit", limit);
+  pending.set(promise, creation);
+}
+
+function readSourceMap(file) {
+  try {
+    const url = /\/\/# sourceMappingURL=(\S+)\s*$/.exec(fs.readFileSync(file, "utf8"));
+    if (url === null) return null;
+    const isInline = url[1].startsWith("data:");
+    const mapFile = isInline ? file : path.resolve(path.dirname(file), url[1]);
+    const payload = JSON.parse(isInline ? Buffer.from(url[1].split(",")[1], "base64") : fs.readFileSync(mapFile));
+    return { map: new SourceMap(payload), folder: path.resolve(path.dirname(mapFile), payload.sourceRoot || "") };
+  } catch {
+    return null; // Many packages refer to maps that they do not ship. The generated file is shown then.
+  }
+}
+
+function originalPosition(file, line, column) {
+  if (!sourceMaps.has(file)) sourceMaps.set(file, readSourceMap(file));
+  const sourceMap = sourceMaps.get(file);
+  const entry = sourceMap ? sourceMap.map.findEntry(line - 1, column - 1) : {};
+  if (!entry.originalSource) return { file, line };
+  const source = entry.originalSource.replace(/^webpack:\/\/[^/]*\//, `${process.cwd()}/`);
+  const original = path.resolve(sourceMap.folder, source);
+  const isBundledLibrary = original.includes("/node_modules/") && !file.includes("/node_modules/");
+  return isBundledLibrary || fs.existsSync(original) ? { file: original, line: entry.originalLine + 1 } : { file, line };
+}
+
+function describe([, name, location, line, column]) {
+  if (location.startsWith("node:")) return { file: location, line: +line, module: "fetch", origin: "runtime" };
+  const position = originalPosition(location.startsWith("file:") ? fileURLToPath(location) : location, +line, +column);
+  const library = /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)/.exec(position.file);
+  return { ...position, function: name || "", module: library ? library[1] : "", origin: library ? "library" : "project" };
+}
+
+function snapshot() {
+  try {
+    const stacks = [...pending.values()].map(({ stack, createdAt }) => {
+      const matches = String(stack).split("\n").map((text) => FRAME.exec(text));
+      return { frames: matches.filter(Boolean).map(describe), createdAt };
+    });
+    return pending.size < MAX_PROMISES ? { stacks } : { error: "too many promises" };
+  } catch (error) {
+    return { error: error.name }; // The service may format stack traces with code of its own.
+  }
+}
+
+function setTracking(isOn) {
+  if (isOn && stopTracking === null) {
+    requestStarts.subscribe(enterRequest);
+    stopTracking = promiseHooks.createHook({ init: track, settled: (promise) => pending.delete(promise) });
+  } else if (!isOn && stopTracking !== null) {
+    requestStarts.unsubscribe(enterRequest);
+    stopTracking();
+    stopTracking = null;
+    pending.clear();
+  }
+}
+
+function poll() {
+  try {
+    const number = Number(fs.readlinkSync(path.join(EXCHANGE_FOLDER, "request")));
+    setTracking(number > 0);
+    if (number > 0 && number !== answered) {
+      const file = path.join(EXCHANGE_FOLDER, `${process.pid}.json`);
+      fs.writeFileSync(`${file}.new`, JSON.stringify({ number, ...snapshot() }));
+      fs.renameSync(`${file}.new`, file);
+    }
+    answered = number;
+    schedule(poll, number > 0 ? ACTIVE_POLL_MS : IDLE_POLL_MS).unref();
+  } catch {
+    setTracking(false); // The scan has ended, or this process belongs to another user.
+  }
+}
+
+if (isMainThread && promiseHooks) poll();

@@ -1,0 +1,181 @@
+"""Reports the stacks of a Python process's threads, asyncio tasks and greenlets. It is copied to `sitecustomize.py`.
+
+It reports only file names, line numbers and function names. Until a snapshot is requested, it imports none of the
+modules that gevent patches, and keeps no file open that a daemon could close.
+"""
+
+from __future__ import annotations
+
+import _signal  # type: ignore[import-not-found]
+import _thread
+import gc
+import importlib
+import os
+import sys
+import time
+import warnings
+
+TYPE_CHECKING = False  # Importing `typing` would slow down the start of every Python process.
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from typing import Any
+
+_FOLDER = os.path.dirname(os.path.abspath(__file__))
+_EXCHANGE_FOLDER = os.path.join(_FOLDER, "private")
+_IDLE_POLL_SECONDS = 0.1
+_ACTIVE_POLL_SECONDS = 0.005
+_MAX_LINKS = 8
+"""The number of futures and tasks that are followed from a task to the one that awaits it."""
+# gevent replaces these later, but the snapshots need a real thread.
+_sleep = time.sleep
+_start_thread = _thread.start_new_thread
+_thread_id = _thread.get_ident
+
+
+def _calling_frames(frame: Any) -> Iterator[Any]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _awaiting_frames(awaitable: Any) -> list[Any]:
+    """Return the frames of a suspended coroutine and of all that it awaits, the innermost first."""
+    frames = []
+    while awaitable is not None:
+        kind = type(awaitable).__name__
+        if kind in ("coroutine_wrapper", "async_generator_asend", "async_generator_athrow"):
+            awaitable = next(iter(gc.get_referents(awaitable)), None)  # These have no attribute for what they wrap.
+            continue
+        prefix = {"coroutine": "cr", "async_generator": "ag", "generator": "gi"}.get(kind)
+        if prefix is None or getattr(awaitable, "cr_running", False):  # A running one is on its thread's stack.
+            break
+        frames.append(getattr(awaitable, f"{prefix}_frame", None))
+        awaitable = getattr(awaitable, "gi_yieldfrom" if prefix == "gi" else f"{prefix}_await", None)
+    return [frame for frame in reversed(frames) if frame is not None]
+
+
+def _awaiting_task(future: Any, asyncio: Any, remaining_links: int = 3) -> Any:
+    """Return the task that a future's callbacks will wake, as after `gather` or `wait_for`, or in a task group."""
+    for callback, _ in list(future._callbacks or ()) if remaining_links else ():
+        owner = getattr(callback, "__self__", None)
+        closure = gc.get_referents(*(getattr(callback, "__closure__", None) or ()))
+        for other in (getattr(owner, "_parent_task", owner), *getattr(callback, "args", ()), *closure):
+            if other is not future and issubclass(type(other), asyncio.Future):
+                task = other if isinstance(other, asyncio.Task) else _awaiting_task(other, asyncio, remaining_links - 1)
+                if task is not None:
+                    return task
+    return None
+
+
+def _task_stacks(asyncio: Any) -> Iterator[list[Any]]:
+    """Yield the frames of each task, continued by those of the tasks that await it."""
+    registry = getattr(asyncio.tasks, "_all_tasks", getattr(asyncio.tasks, "_scheduled_tasks", None))
+    # Python 3.14 has no registry for all loops.
+    tasks = list(registry) if registry is not None and sys.version_info < (3, 14) else _instances(asyncio.Task)
+    waiters = {task: _awaiting_task(task, asyncio) for task in tasks if not task.done()}
+    for innermost in waiters.keys() - set(waiters.values()):
+        chain = [innermost]
+        while waiters.get(chain[-1]) is not None and len(chain) < _MAX_LINKS:
+            chain.append(waiters[chain[-1]])
+        yield [frame for task in chain for frame in _awaiting_frames(task.get_coro())]
+
+
+def _instances(cls: type) -> list[Any]:
+    # `isinstance` would read `__class__`, which makes a lazy object of Django run its code.
+    return [candidate for candidate in gc.get_objects() if issubclass(type(candidate), cls)]
+
+
+def _stacks() -> list[dict[str, Any]]:
+    innermost_frames = [frame for thread, frame in sys._current_frames().items() if thread != _thread_id()]
+    if "gevent.hub" in sys.modules or "eventlet" in sys.modules:
+        innermost_frames += [greenlet.gr_frame for greenlet in _instances(sys.modules["greenlet"].greenlet)]
+    stacks = [list(_calling_frames(frame)) for frame in innermost_frames]
+    if "asyncio" in sys.modules:
+        stacks += _task_stacks(sys.modules["asyncio"])
+    return [{"frames": [_describe(frame) for frame in frames]} for frames in stacks]
+
+
+def _describe(frame: Any) -> dict[str, Any]:
+    file = frame.f_code.co_filename
+    module = str(frame.f_globals.get("__name__"))
+    if (
+        "/site-packages/" in file
+        or "/dist-packages/" in file
+        or os.path.dirname(file) == os.path.join(sys.prefix, "bin")
+    ):
+        origin = "library"
+    elif file.startswith(("<", os.path.dirname(warnings.__file__) + os.sep)):
+        origin = "runtime"
+    else:
+        origin = "project"
+        file = os.path.abspath(file)
+    return {
+        "file": file,
+        "line": frame.f_lineno or 0,
+        "function": frame.f_code.co_name,
+        "module": module,
+        "origin": origin,
+    }
+
+
+def _write(name: str, text: str) -> None:
+    path = os.path.join(_EXCHANGE_FOLDER, name)
+    with open(f"{path}.new", "w", encoding="utf-8") as file:
+        file.write(text)
+    os.replace(f"{path}.new", path)
+
+
+def _reply(number: int) -> None:
+    import json
+
+    reply: dict[str, Any] = {"number": number}
+    try:
+        reply["stacks"] = _stacks()
+    except Exception as error:  # noqa: BLE001 - The service changes its tasks meanwhile, and must not be disturbed.
+        reply["error"] = type(error).__name__
+    _write(f"{os.getpid()}.json", json.dumps(reply))
+
+
+def _serve() -> None:
+    answered = 0
+    try:
+        while True:
+            number = int(os.readlink(os.path.join(_EXCHANGE_FOLDER, "request")))
+            if number and number != answered:
+                _reply(number)
+            answered = number
+            _sleep(_ACTIVE_POLL_SECONDS if number else _IDLE_POLL_SECONDS)
+    except (OSError, ImportError):  # The scan has ended, or this process now belongs to another user.
+        return
+
+
+def _start() -> None:
+    # The new thread inherits the mask. A signal that it received would not interrupt the main thread.
+    mask = _signal.pthread_sigmask(_signal.SIG_BLOCK, _signal.valid_signals())
+    try:
+        _start_thread(_serve, ())
+    except RuntimeError:  # The process may start no further thread. It then runs without locations.
+        return
+    finally:
+        _signal.pthread_sigmask(_signal.SIG_SETMASK, mask)
+
+
+def _load_hidden_sitecustomize() -> None:
+    """Import the `sitecustomize` that Python would have found without this one."""
+    sys.path[:] = [entry for entry in sys.path if entry != _FOLDER]
+    this_module = sys.modules.pop(__name__)
+    try:
+        importlib.import_module(__name__)
+    except ModuleNotFoundError as error:
+        if error.name != __name__:
+            raise
+    finally:
+        sys.modules.setdefault(__name__, this_module)
+
+
+if __name__ == "sitecustomize":
+    # The idle thread holds no lock, so it cannot cause the deadlock of which Python 3.12 warns.
+    warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning)
+    os.register_at_fork(after_in_child=_start)
+    _start()
+    _load_hidden_sitecustomize()

@@ -1,0 +1,32 @@
+"""The interface by which a scan looks into a target, to explain its findings."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from raftchaos.model.api.finding_details import SourceLine
+from raftchaos.scan.evidence.stacks import Frame, Stack
+
+
+class Inspector(Protocol):
+    """The output, the stacks and the source files of a target."""
+
+    command_words: frozenset[str]
+    """The names in the target's command, among which is the package of an installed application."""
+
+    @property
+    def can_locate(self) -> bool:
+        """Whether the scan may look for source locations."""
+
+    def take_output(self) -> str:
+        """Return the target's output since the previous call, or its beginning if it is long."""
+
+    async def stacks(self) -> Sequence[Stack] | None:
+        """Return the stacks of all processes, or None if the runtime reports none or a process has failed to."""
+
+    def end_snapshots(self) -> None:
+        """Make the hooks in the target idle again."""
+
+    def source_line(self, frame: Frame) -> SourceLine | None:
+        """Return the code of a frame, which may contain secrets, or None if its file cannot be read."""

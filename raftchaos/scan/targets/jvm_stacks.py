@@ -1,0 +1,82 @@
+"""The stacks of a JVM's platform threads, from the `jcmd` of its JDK. No agent is loaded into the service."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from functools import cached_property
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from raftchaos.scan.evidence.stacks import Frame, Origin, Stack
+from raftchaos.subprocesses import spawn
+
+log = logging.getLogger(__name__)
+
+_FRAME: Final = re.compile(r"\tat (?P<type>[\w.$]+)\.(?P<method>[\w$<>]+)\((?:\S*/)?(?P<file>[\w$.]+):(?P<line>\d+)\)")
+_SOURCE_SUFFIXES: Final = (".java", ".kt", ".scala", ".groovy")
+_SKIPPED_FOLDERS: Final = frozenset({"node_modules", "site-packages"})
+_MAX_FOLDERS: Final = 20_000
+"""This bounds the search for sources if the scan runs in a home directory."""
+_JCMD_TIMEOUT_SECONDS: Final = 5.0
+_QUICK_START_OPTIONS: Final = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
+_NO_ATTACH_OPTIONS: Final = ("-Xrs", "-XX:+ReduceSignalUsage", "-XX:+DisableAttachMechanism")
+
+
+class JvmStacks:
+    """Takes thread dumps. A frame is the project's if its source is below the current folder."""
+
+    async def take(self, processes: Iterable[psutil.Process]) -> list[Stack]:
+        """Return the stacks of those processes that are JVMs. One that cannot be asked is left out."""
+        stacks = []
+        for process in processes:
+            try:
+                stacks += self.parse(await _thread_dump(process))
+            except (psutil.Error, OSError) as error:
+                log.debug("Process %d gave no thread dump: %r", process.pid, error)
+        return stacks
+
+    def parse(self, dump: str) -> list[Stack]:
+        """Return the stacks in the output of `Thread.print`."""
+        threads = (tuple(map(self._frame, _FRAME.finditer(thread))) for thread in dump.split("\n\n"))
+        return [Stack(frames) for frames in threads if frames]
+
+    def _frame(self, match: re.Match[str]) -> Frame:
+        relative_path = "/".join([*match["type"].split(".")[:-1], match["file"]])
+        sources = [path for path in self._sources.get(match["file"], ()) if path.endswith(f"/{relative_path}")]
+        file, origin = (sources[0], Origin.PROJECT) if len(sources) == 1 else (relative_path, Origin.RUNTIME)
+        return Frame(file, int(match["line"]), match["method"], match["type"], origin)
+
+    @cached_property
+    def _sources(self) -> dict[str, list[str]]:
+        """The paths of the project's source files, by their names."""
+        sources = defaultdict(list)
+        for _, (folder, subfolders, names) in zip(range(_MAX_FOLDERS), os.walk(os.getcwd()), strict=False):
+            subfolders[:] = [name for name in subfolders if not name.startswith(".") and name not in _SKIPPED_FOLDERS]
+            for name in names:
+                if name.endswith(_SOURCE_SUFFIXES):
+                    sources[name].append(os.path.join(folder, name))
+        return sources
+
+
+async def _thread_dump(process: psutil.Process) -> str:
+    program = Path(process.exe())
+    if program.name != "java" or any(option in _NO_ATTACH_OPTIONS for option in process.cmdline()):
+        return ""
+    command = [str(program.with_name("jcmd")), *_QUICK_START_OPTIONS, str(process.pid), "Thread.print"]
+    jcmd = await spawn.start_async(
+        command, spawn.minimal_environment(), stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL
+    )
+    try:
+        output, _ = await asyncio.wait_for(jcmd.communicate(), _JCMD_TIMEOUT_SECONDS)
+    finally:
+        if jcmd.returncode is None:
+            jcmd.kill()
+            await jcmd.wait()
+    return output.decode(errors="replace")

@@ -1,0 +1,95 @@
+"""The choice of a finding's line and log, and the removal of secrets from them."""
+
+from __future__ import annotations
+
+import pytest
+
+from raftchaos.proxy.calls.sql_literals import without_literals
+from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
+from raftchaos.scan.evidence.redaction import Redactor, secrets_in
+from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
+
+HANDLER = Frame("shop.py", 10, "cart")
+OTHER = Frame("shop.py", 20, "refresh")
+
+
+def library(module: str) -> Frame:
+    return Frame(f"{module}.py", 1, "call", module, Origin.LIBRARY)
+
+
+@pytest.mark.parametrize(
+    ("stacks", "expected"),
+    [
+        ([(library("redis"), HANDLER), (library("asyncio.tasks"), OTHER)], HANDLER),
+        ([(library("redis"), HANDLER), (library("redis"), OTHER)], None),
+        ([(library("redis"), library("django.core.handlers.base"), OTHER)], None),
+        ([(library("redis"), library("shop.views"), library("uvicorn"))], library("shop.views")),
+        ([(library("redis"), library("uvicorn"))], None),
+    ],
+)
+def test_only_a_certain_caller_is_named(stacks: list[tuple[Frame, ...]], expected: Frame | None) -> None:
+    caller = find_caller([Stack(frames) for frames in stacks], {"uvicorn", "shop"})
+    assert (caller and caller.frames[0]) == expected
+
+
+def test_a_stack_that_outlasts_the_call_did_not_wait_for_it() -> None:
+    handler, other = Stack((HANDLER,)), Stack((OTHER,))
+    assert waiting_stacks(Snapshots([], [handler, other], [other], called_at=1.0)) == [handler]
+
+
+def test_a_line_belongs_to_a_trial_if_only_that_causes_it_every_time() -> None:
+    logs = TrialLogs()
+    logs.add_normal("12:00:01 warning: slow request 17")
+    logs.add(b"trial", '12:00:02 warning: slow request 18\nerror: by chance\n{"err": {"message": "reset"}, "id": 1}')
+    logs.add(b"trial", '12:00:03 warning: slow request 19\n{"err": {"message": "reset"}, "id": 2}')
+    assert error_messages(logs.lines(b"trial")) == ["reset"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["\t/app/shop.go:7 +0x1d", "app/shop.rb:7:in `cart'", "#0 /app/shop.php(7): f()", "   at F() in /a.cs:line 7"],
+)
+def test_a_logged_stack_trace_has_frames(line: str) -> None:
+    assert [frame.line for frame in logged_frames(["shop.go:3: a logger's prefix", line])] == [7]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "cannot reach postgresql://shop:a@hidden@db/shop",
+        "GET /cart?code=hidden failed",
+        "Authorization: Bearer hidden",
+        "host=db password=hidden",
+        "failed: 'SELECT 1 WHERE a = 'hidden''",
+        "can't run SELECT E'hidden",
+        "DETAIL: Key (name)=(hidden) already exists",
+        "unknown user hidden4711",
+        "rejected known%20hidden",
+    ],
+)
+def test_a_log_line_loses_its_secrets(line: str) -> None:
+    assert "hidden" not in Redactor(secrets_in({"API_KEY": "known hidden"})[:1] if "%" in line else ()).log_line(line)
+
+
+def test_an_ordinary_error_and_the_structure_of_code_stay() -> None:
+    error = "psycopg2.OperationalError: server closed the connection unexpectedly"
+    assert Redactor().log_line(error) == error
+    assert Redactor().source_line("""run("a = 'hidden'", key, 'x')  # hidden""") == """run("…", key, '…')"""
+
+
+@pytest.mark.parametrize(
+    ("sql", "mysql", "expected"),
+    [
+        (
+            "SELECT \"a1\" FROM t2\n WHERE b = 'it''s' AND c IN (12, $1)",
+            False,
+            'SELECT "a1" FROM t2 WHERE b = ? AND c IN (?, $1)',
+        ),
+        ('SELECT `a` /* hidden */ WHERE b = "hidden"', True, "SELECT `a` WHERE b = ?"),
+        ("SELECT 'a\\', 'hidden'", True, "SELECT ..."),
+        ("SELECT $x$hidden$x$", False, "SELECT ..."),
+        ("SELECT 'hidden", False, "SELECT ..."),
+    ],
+)
+def test_a_statement_loses_its_literals(sql: str, mysql: bool, expected: str) -> None:
+    assert without_literals(sql.encode(), mysql=mysql) == expected
