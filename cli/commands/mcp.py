@@ -6,12 +6,13 @@ import asyncio
 
 import click
 
-from raftchaos.cli.options import peer_option
+from raftchaos.cli.options import is_peer_named, peer_option
+from raftchaos.cli.scan_config import DEFAULT_CONFIG
 from raftchaos.errors import UsageError
 
 
 @click.command("mcp")
-@click.option("--allow-run", is_flag=True, help="Also offer tools that change something: run, cancel and halt.")
+@click.option("--allow-run", is_flag=True, help="Also offer run, cancel and halt, and in a project scan and replay.")
 @peer_option
 def command(allow_run: bool, peers: str) -> None:
     """Serve the Model Context Protocol on stdin and stdout, until stdin is closed.
@@ -29,6 +30,7 @@ def command(allow_run: bool, peers: str) -> None:
     from raftchaos.faults.plugins import packages
 
     try:
+        from raftchaos.mcp.scans import ScanTools
         from raftchaos.mcp.server import make_server
     except ImportError as error:
         if str(error.name).partition(".")[0] != "mcp":
@@ -38,9 +40,11 @@ def command(allow_run: bool, peers: str) -> None:
         ) from None
     packages.load()
     peer_addresses, credentials = credentials_for(peers)
+    peer_options = [f"--peer={peers}"] if is_peer_named(peers) else []
+    scan_tools = ScanTools(DEFAULT_CONFIG, peer_options) if DEFAULT_CONFIG.is_file() else None
 
     async def serve() -> None:
         async with Client(peer_addresses, credentials=credentials) as client:
-            await make_server(client, allow_run=allow_run).run_stdio_async()
+            await make_server(client, allow_run=allow_run, scan_tools=scan_tools).run_stdio_async()
 
     asyncio.run(serve())

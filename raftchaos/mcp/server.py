@@ -34,6 +34,7 @@ from raftchaos.mcp.answers import (
     Status,
     Task,
 )
+from raftchaos.mcp.scans import ScanTools
 from raftchaos.model.catalog_text import fault_type_to_dict
 from raftchaos.model.faults.catalog import FAULTS
 from raftchaos.model.loader import Document, load_files
@@ -64,10 +65,10 @@ TaskId = Annotated[str, Field(description="id of a task")]
 Reason = Annotated[str, Field(description="the reason, which is recorded in the audit trail")]
 
 
-def make_server(client: Client, *, allow_run: bool) -> MCPServer[Any]:
+def make_server(client: Client, *, allow_run: bool, scan_tools: ScanTools | None = None) -> MCPServer[Any]:
     """Return an MCP server whose tools use `client`.
 
-    The tools that change the cluster are offered only if `allow_run` is true.
+    The tools that change the cluster, among them the `scan_tools`, are offered only if `allow_run` is true.
     """
     server: MCPServer[Any] = MCPServer(
         "raftchaos",
@@ -91,7 +92,8 @@ def make_server(client: Client, *, allow_run: bool) -> MCPServer[Any]:
     for read_only_tool in read_only_tools:
         server.add_tool(_with_tool_errors(read_only_tool), annotations=ToolAnnotations(read_only_hint=True))
     if allow_run:
-        for tool in (tools.run, tools.cancel, tools.halt):
+        scans = () if scan_tools is None else (scan_tools.scan, scan_tools.replay)
+        for tool in (tools.run, tools.cancel, tools.halt, *scans):
             server.add_tool(
                 _with_tool_errors(tool), annotations=ToolAnnotations(read_only_hint=False, destructive_hint=True)
             )

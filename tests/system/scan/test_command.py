@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import mcp
 import psutil
 import pytest
 
@@ -275,6 +276,37 @@ def test_init_saves_its_scan_and_an_experiment_with_a_verdict(project: Project) 
     wait_until(lambda: probe(project.port)[2] != "ConnectionRefusedError", 60, "the service listens")
     project.type(f"curl --fail {project.origin}/account")
     assert "verdict passed" in project.type(run_experiment)
+
+
+async def test_an_assistant_runs_only_the_saved_scan(project: Project) -> None:
+    settings = {"command": project.service, "url": f"{project.origin}/account", "check": "wrong_status"}
+    file = project.folder / "chaos" / "scan.yaml"
+    file.write_text(json.dumps(settings))
+
+    def server(*options: str) -> mcp.Client:
+        arguments = ["mcp", *options]
+        return mcp.Client(
+            mcp.StdioServerParameters(command="raftchaos", args=arguments, env=project.environment, cwd=project.folder)
+        )
+
+    async with server() as client:
+        assert (await client.call_tool("scan", {})).is_error
+    async with server("--allow-run") as client:
+        report = (await client.call_tool("scan", {})).structured_content["report"]
+        assert "account_service.py:" in report
+        (finding,) = re.findall(r"--replay=([\w-]+)", report)
+        assert (await client.call_tool("replay", {"finding": finding})).structured_content["verdict"] == "failed"
+        file.write_text(json.dumps(settings | {"command": ["touch", "chosen"]}))
+        assert (await client.call_tool("scan", {})).is_error
+    assert not (project.folder / "chosen").exists()
+
+
+def test_a_finding_below_the_chosen_severity_is_shown_but_passes(project: Project, peer: str) -> None:
+    options = [peer, "--check=wrong_status", f"--url={project.origin}/account", "--report=scan.xml"]
+    assert project.scan(*options, "--fail-on=high", "--", *project.service, code=0)["findings"]
+    assert "<failure" not in (project.folder / "scan.xml").read_text()
+    project.scan(*options, "--fail-on=medium", "--", *project.service, code=1)
+    assert "<failure" in (project.folder / "scan.xml").read_text()
 
 
 @pytest.fixture
