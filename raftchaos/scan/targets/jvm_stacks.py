@@ -1,8 +1,13 @@
-"""The stacks of a JVM's platform threads, from the `jcmd` of its JDK. No agent is loaded into the service."""
+"""The stacks of a JVM's platform threads, from HotSpot's attach socket. No agent is loaded into the service.
+
+The JDK's `jcmd` makes the JVM open that socket. It takes longer to start than many clients wait for a held call, so the
+thread dumps themselves are requested directly.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 import re
@@ -24,7 +29,11 @@ _SOURCE_SUFFIXES: Final = (".java", ".kt", ".scala", ".groovy")
 _SKIPPED_FOLDERS: Final = frozenset({"node_modules", "site-packages"})
 _MAX_FOLDERS: Final = 20_000
 """This bounds the search for sources if the scan runs in a home directory."""
-_JCMD_TIMEOUT_SECONDS: Final = 5.0
+_TIMEOUT_SECONDS: Final = 5.0
+_ATTACH_SOCKET: Final = "/tmp/.java_pid{}"
+_THREAD_DUMP_REQUEST: Final = b"1\0threaddump\0\0\0\0"
+"""The version of the protocol, the operation, and its three empty arguments."""
+_MAX_JCMD_OUTPUT_BYTES: Final = 1_000
 _QUICK_START_OPTIONS: Final = ("-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC")
 _NO_ATTACH_OPTIONS: Final = ("-Xrs", "-XX:+ReduceSignalUsage", "-XX:+DisableAttachMechanism")
 
@@ -69,14 +78,23 @@ async def _thread_dump(process: psutil.Process) -> str:
     program = Path(process.exe())
     if program.name != "java" or any(option in _NO_ATTACH_OPTIONS for option in process.cmdline()):
         return ""
-    command = [str(program.with_name("jcmd")), *_QUICK_START_OPTIONS, str(process.pid), "Thread.print"]
-    jcmd = await spawn.start_async(
-        command, spawn.minimal_environment(), stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.DEVNULL
+    async with asyncio.timeout(_TIMEOUT_SECONDS):
+        try:
+            reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))
+        except (FileNotFoundError, ConnectionRefusedError):
+            await _attach(program.with_name("jcmd"), process.pid)
+            reader, writer = await asyncio.open_unix_connection(_ATTACH_SOCKET.format(process.pid))
+        with contextlib.closing(writer):
+            writer.write(_THREAD_DUMP_REQUEST)
+            return (await reader.read()).decode(errors="replace")
+
+
+async def _attach(jcmd: Path, pid: int) -> None:
+    process = await spawn.start_async(
+        [str(jcmd), *_QUICK_START_OPTIONS, str(pid), "VM.version"],
+        spawn.minimal_environment(),
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.STDOUT,
+        start_new_session=True,
     )
-    try:
-        output, _ = await asyncio.wait_for(jcmd.communicate(), _JCMD_TIMEOUT_SECONDS)
-    finally:
-        if jcmd.returncode is None:
-            jcmd.kill()
-            await jcmd.wait()
-    return output.decode(errors="replace")
+    log.debug("jcmd printed: %s", await spawn.wait_for_output(process, _MAX_JCMD_OUTPUT_BYTES))

@@ -39,6 +39,9 @@ _STOP_GRACE_SECONDS: Final = 1.0
 def public_name(command: Sequence[str]) -> str:
     """Return the program and the arguments that name files, such as tests. Any other argument may be a secret."""
     program, *arguments = command
+    if program == "env":
+        program = next((word for word in arguments if "=" not in word and not word.startswith("-")), program)
+        arguments = [word for word in arguments if word != program]
     paths = [argument for argument in arguments if os.path.exists(argument.partition("::")[0])]
     return " ".join([os.path.basename(program), *paths])[:MAX_NAME_LENGTH]
 
