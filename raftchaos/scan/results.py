@@ -141,6 +141,8 @@ class ScanResult(Record, frozen=True):
     """One entry for each combination of a check and a site."""
     skipped_checks: Texts = ()
     """The checks that the user has left out."""
+    selected_trials: Texts = ()
+    """The trials of a worker to which the user has limited the scan, if any."""
     is_replay: bool = False
     has_replayed_finding: bool = False
     """Whether the finding that a replay has asked for is among `findings`."""

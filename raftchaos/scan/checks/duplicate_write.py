@@ -55,6 +55,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
             yield _IDEMPOTENT
         else:
             yield faults.single_failure(profile, point.call, "lose_reply", {}, **point.selector)
+            if not point.selector and point.call.count > 1:  # Writes of one name often come from different code.
+                yield faults.single_failure(profile, point.call, "lose_reply", {}, number=point.call.count)
             if _succeeds_without_reply(profile, point.call, knowledge):
                 first = next(each for each in profile.last_calls if call_key(each) == point.call.key)
                 yield interruptions.late_reply(profile, first)

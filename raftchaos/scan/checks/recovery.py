@@ -38,6 +38,9 @@ _MIN_FAILED_REQUESTS: Final = 3
 _GRACE_FACTOR: Final = 1.5
 _GRACE_MARGIN_SECONDS: Final = 0.5
 """These two allow for a backoff that has jitter, or that grows from one failure to the next."""
+_NOT_CALLED_AGAIN: Final = NotTested(
+    "not_called_again", "the request succeeded after the fault, but without calling the dependency. Raise `--timeout`"
+)
 STILL_RECONNECTING: Final = NotTested(
     "still_reconnecting",
     "requests were still failing when the time was up, while the service replaced its silent connections",
@@ -139,7 +142,7 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
             fault_type=fault_type,
         )
         return Weakness(Severity.HIGH, evidence, "never_recovered")
-    judgment: Judgment = None
+    judgment: Judgment = _NOT_CALLED_AGAIN if recovery.skips_dependency else None
     if history.trial.procedure is Procedure.KEEP_SENDING and not history.outcome.is_good:
         # A service that closes or opens connections is working its way through a pool of silent ones.
         calls = [call for call in history.calls if call.proxy == history.trial.dependency]

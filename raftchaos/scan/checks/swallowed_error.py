@@ -52,6 +52,9 @@ MAY_BE_BEST_EFFORT: Final = NotTested(
     "the request succeeded although the call failed, which is right for a cache, a log or a query. Make sure that "
     "it is one",
 )
+_MAY_REPORT_ERROR: Final = NotTested(
+    "may_report_error", "the response kept its status, but had another body. Make sure that it reports the error"
+)
 _ONLY_PROMISED: Final = NotApplicable("only_promised", "status 202 does not confirm a write")
 
 
@@ -86,8 +89,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     trial = history.trial
     if history.outcome.kind is OutcomeKind.NO_RESPONSE:
         return Gap.NO_OUTCOME
-    if not history.outcome.is_good:
-        return None
+    if not history.outcome.is_good and history.outcome.status != HTTPStatus.CREATED:
+        return _MAY_REPORT_ERROR if history.outcome.kind is OutcomeKind.BAD_CONTENT else None
     effects = Effects.of(history)
     failed_commits = [
         transaction

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.report.text import format_duration
-from raftchaos.scan.cases import NotApplicable
+from raftchaos.scan.cases import NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
 from raftchaos.scan.history.jobs import WorkerFault, WorkerState, WorkerTrial, WorkerTrialResult
 from raftchaos.scan.protocols import traits_of
@@ -16,7 +16,7 @@ from raftchaos.scan.settings import WorkerSettings
 
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.worker is WorkerState.EXITED:
-        return NotApplicable("worker_exited", "the worker did not keep running")
+        return NotTested("worker_exited", "the worker did not keep running")
     if history.worker is WorkerState.STALLED:
         # A silent connection calls for a timeout, and every other fault for the handling of an error.
         cause = "silence" if history.trial.fault is WorkerFault.HALF_OPEN else ""

@@ -40,6 +40,8 @@ class Recovery:
     """The request that was found broken later. It need not be that of the trial."""
     content: Content = field(default_factory=Content, compare=False)
     """The content of the last response."""
+    skips_dependency: bool = False
+    """Whether the request has not called a disturbed dependency again."""
 
     @property
     def is_complete(self) -> bool:

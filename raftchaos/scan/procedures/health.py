@@ -163,9 +163,11 @@ class Health:
         last_failure: Outcome | None = None
         streak = 0
         content = Content()
+        lacks_content = False
         while (exit_code := self.exit_code()) is None:
             outcome = await self._send(profile, max(started_at + limit - now(), profile.patience_seconds))
             content = outcome.content
+            lacks_content = outcome.lacks_content
             if outcome.is_good:
                 streak += 1
                 unused = await self._still_unused(profile, unused, started_at)
@@ -176,7 +178,7 @@ class Health:
                 good_responses = _GOOD_RESPONSES_AFTER_FAILURE
             has_recovered = streak >= (good_responses if profile.is_concurrent else 1) and not unused
             # Only an outcome that would be a finding is worth the long wait for a circuit breaker.
-            is_damaged = not streak or self._is_disconnected(profile, unused, started_at)
+            is_damaged = not streak or self._is_disconnected(profile, unused, started_at, lacks_content)
             wait = limit if is_damaged else min(limit, self._knowledge.settings.recovery_seconds)
             if has_recovered or (now() - started_at >= wait and (unused or not streak)):
                 break
@@ -185,9 +187,16 @@ class Health:
             if unused or not streak:
                 await asyncio.sleep(pauses.next())
 
-        is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at)
+        is_disconnected = streak > 0 and self._is_disconnected(profile, unused, started_at, lacks_content)
         recovery = Recovery(
-            now() - started_at, failures, last_failure, streak > 0, is_disconnected, exit_code, content=content
+            now() - started_at,
+            failures,
+            last_failure,
+            streak > 0,
+            is_disconnected,
+            exit_code,
+            content=content,
+            skips_dependency=bool(unused),
         )
         self._last_recovery = recovery
         self.was_ever_down |= not self._runs_tests and (not recovery.succeeds or exit_code is not None)
@@ -220,7 +229,13 @@ class Health:
             await self._tracer.wait_until(lambda: not unused(), profile.linger_seconds)
         return unused()
 
-    def _is_disconnected(self, profile: RequestProfile, dependencies: set[str], since: float) -> bool:
-        """Return whether one of the dependencies has had no traffic at all. For HTTP, that is normal."""
+    def _is_disconnected(
+        self, profile: RequestProfile, dependencies: set[str], since: float, lacks_content: bool
+    ) -> bool:
+        """Return whether one of the dependencies has had no traffic at all.
+
+        For HTTP, a cache may explain that, unless the response has lost its content too.
+        """
         http_dependencies = {call.dependency for call in profile.calls if traits_of(call.protocol).is_http}
-        return bool(dependencies - http_dependencies - {call.proxy for call in self._tracer.calls_since(since)})
+        silent_dependencies = dependencies - {call.proxy for call in self._tracer.calls_since(since)}
+        return bool(silent_dependencies if lacks_content else silent_dependencies - http_dependencies)

@@ -22,6 +22,8 @@ from raftchaos.scan.tracer import Tracer, now
 
 _LATE_REPLY_FACTOR: Final = 1.25
 """The further wait as a multiple of the request's. It outlasts a ROLLBACK that the request has not awaited."""
+_RETRY_WATCH_SECONDS: Final = 1.1
+"""How long after the response a lost reply may still cause a retry. A common first backoff is one second."""
 _MIN_WATCH_SECONDS: Final = 0.2
 _BACKOFF_FACTOR: Final = 2.0
 """The next attempt of an exponential backoff comes within this multiple of the time that it has taken so far."""
@@ -43,6 +45,10 @@ async def watch_for_late_writes(tracer: Tracer, trial: Trial, profile: RequestPr
         await tracer.watch(_MIN_WATCH_SECONDS + profile.seconds)
         return
     calls = [call.example for call in profile.calls_to(trial.dependency) if trial.call in ("", call.name)]
+    may_be_duplicated = any(may_write(call) and not (call.is_idempotent or call.in_transaction) for call in calls)
+    if trial.has_fault("lose_reply") and profile.writes and may_be_duplicated:
+        await tracer.watch(_RETRY_WATCH_SECONDS)
+        return
     has_blocked_write = any(may_write(call) or call.kind is CallKind.COMMIT for call in calls)
     is_lasting_reset = trial.stage in (Stage.OUTAGE, Stage.LASTING_FAILURE) and trial.has_fault("reset_peer")
     if response.outcome.is_good or not (profile.writes and has_blocked_write and is_lasting_reset):

@@ -150,6 +150,8 @@ def _summary(result: ScanResult, findings: Sequence[ReportedFinding]) -> str:
         sentences.append(f"Faults could not be injected into {format_names(result.missed_dependencies)}.")
     if spared := [entry.address for entry in result.untouched if entry.reason in OVERRIDABLE_REASONS]:
         sentences.append(f"This does not cover {format_names(spared)}.")
+    if result.selected_trials:
+        sentences.append(f"This covers only the trials {format_names(result.selected_trials)}.")
     if result.skipped_checks:
         sentences.append(f"Checks left out: {format_names(result.skipped_checks)}.")
     return " ".join(sentences)

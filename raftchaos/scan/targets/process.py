@@ -195,13 +195,6 @@ class LoggedCommand:
         if self._process is not None:
             await self._process.stop(_STOP_GRACE_SECONDS)
 
-    def processes(self) -> list[psutil.Process]:
-        """Return the command and its descendants."""
-        if self._process is not None and self._process.supervisor_pid is not None:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                return psutil.Process(self._process.supervisor_pid).children(recursive=True)
-        return []
-
     @contextlib.contextmanager
     def frozen(self) -> Iterator[None]:
         """Suspend the command and its descendants within a block, except for those that belong to another user."""

@@ -133,6 +133,7 @@ def test_the_json_form_keeps_its_documented_fields() -> None:
         "code": "still_waiting",
         "waitedSeconds": 10,
         "isConnecting": False,
+        "gaveUpAfterSeconds": None,
     }
 
 

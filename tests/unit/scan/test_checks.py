@@ -165,7 +165,7 @@ def test_a_backoff_gets_more_time_in_the_reproduction_than_it_needed():
 )
 def test_duplicate_write(normal, observed, expected):
     request = profile("POST /orders", normal)
-    (trial,) = planned(duplicate_write, request)
+    trial = planned(duplicate_write, request)[0]
     assert evidence(duplicate_write, request, trial, calls=in_sequence(observed)) == expected
 
 

@@ -846,3 +846,27 @@ async def test_a_slightly_longer_timeout_is_told_from_none(
     checks = select_checks(Check, only=["timeout"]).checks
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], settings=ScanSettings(), checks=checks).run()
     assert [finding.severity for finding in result.findings] == [severity]
+
+
+async def test_a_dependency_that_is_never_called_again_has_not_recovered(dependencies: Dependencies) -> None:
+    is_up = True
+
+    async def cart() -> int:
+        nonlocal is_up
+        is_up = is_up and await dependencies.call("a")
+        return 200
+
+    checks = select_checks(Check, only=["recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], checks=checks).run()
+    assert "not_called_again" in {case.reason for case in result.not_tested}
+
+
+async def test_the_last_of_several_writes_with_one_name_loses_its_reply_too(dependencies: Dependencies) -> None:
+    async def order() -> int:
+        if not await dependencies.call("a", query="?first"):
+            return 503
+        return 200 if await dependencies.call("a") or await dependencies.call("a") else 503
+
+    checks = select_checks(Check, only=["duplicate_write"]).checks
+    result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
+    assert fingerprints(result) == {"duplicate_write:a:POST /items"}
