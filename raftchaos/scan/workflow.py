@@ -304,7 +304,7 @@ class Scan:
             requests=(*result.requests, *self.failing_requests),
             untouched=self.untouched(),
             skipped_checks=self._selection.skipped,
-            selected_trials=() if self._plan.worker is None else self._plan.worker.settings.trials,
+            selected_trials=() if self._plan.worker is None else self._plan.worker.settings.selection,
         )
         if result.stopped_by is None and not result.is_replay and self._has_skipped_named_request(self.result):
             self.result = replace(self.result, stopped_by=Gap.REQUEST_FAILS)

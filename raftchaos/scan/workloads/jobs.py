@@ -129,7 +129,7 @@ class JobWorkload(Workload[JobCheck, WorkerTrial, WorkerTrialResult]):
                 for key, call in tracer.background.subscriptions.items()
                 if key in busy_subscriptions and call.outcome is CallOutcome.ANSWERED  # A blocking fetch is pending.
             ],
-            unused_while_idle=[name for name in uncalled if not tracer.count_open_connections(name)],
+            unused_while_idle=[name for name in uncalled if not tracer.open_connections(name)],
         )
 
     async def learn(self) -> None:
