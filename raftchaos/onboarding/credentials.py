@@ -32,7 +32,7 @@ _EMBEDDED_PASSWORD: Final = re.compile(rf"""(?:{PASSWORD_NAME.pattern})\w{{0,20}
 """The pattern for a password within a text, such as a GraphQL query or JSON in a form field."""
 _PATH_PARAMETER: Final = re.compile(r"[?&;]([^?&;=]+)=([^&;]+)")
 _SHORT_CREDENTIAL_NAME: Final = re.compile(r"sid|sig|code|.*sessid", re.IGNORECASE)
-_URL_PASSWORD: Final = re.compile(r"://[^\s/@]*:[^\s@]+@")
+_URL_PASSWORD: Final = re.compile(r":(?!//)[^\s@]+@")
 _SETTING: Final = re.compile(r"([\w.-]+)=\S|(?<!\S)(--?[\w.-]+) +[^\s-]")
 """The pattern for `NAME=VALUE` and `--name VALUE` in a command. It captures the name."""
 _SHELL_VARIABLE: Final = re.compile(r"\"?\$(\w+|\{\w+\})\"?")

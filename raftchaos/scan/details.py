@@ -34,6 +34,13 @@ class DetailCollector:
         self._sightings: dict[str, tuple[AnyHistory, Weakness]] = {}
         self._stacks: dict[str, Sequence[Stack]] = {}
 
+    def continued_with(self, workload: Workload[Any, Any, Any]) -> DetailCollector:
+        """Return a collector for a later workload of the same target, which knows its normal output."""
+        collector = DetailCollector(workload, self._inspector)
+        collector._redactor = self._redactor
+        collector._logs = self._logs
+        return collector
+
     def note_normal_output(self) -> None:
         """Record that no fault has caused the target's latest output."""
         self._logs.add_normal(self._take_output())
@@ -73,10 +80,10 @@ class DetailCollector:
         caller = None
         if self._inspector is not None and self._inspector.can_locate:
             caller = find_caller(stacks, self._inspector.command_words)
-            if caller is None:
+            if caller is None and timeline:
                 logged = map(self._inspector.source_line, logged_frames(lines))
                 location = [line for line in logged if line is not None and not os.path.isabs(line.file)]
-            else:
+            elif caller is not None:
                 location = list(map(self._inspector.source_line, caller.frames))
         return FindingDetails(
             location=self._shown_location(location),

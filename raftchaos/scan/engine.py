@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterable, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
-from raftchaos.errors import FaultRefused, RaftchaosError, ScanEnded, UsageError
+from raftchaos.errors import FaultRefused, ScanEnded, UsageError
 from raftchaos.model.api.scan_report import CaseStatus
 from raftchaos.scan.agenda import Agenda, ReplayAgenda
 from raftchaos.scan.cases import AnyTrial, Case, Gap, ScanStopped
@@ -71,7 +71,8 @@ class Engine:
         self._aftermath_checks = {
             check.name for check in checks if check.judges_aftermath and (replay is None or replay.check == check.name)
         }
-        self._budget_seconds = budget_seconds
+        self.remaining_seconds = budget_seconds
+        """The part of the budget that the trials have not used, once `run` has ended."""
         self._on_event = on_event
         self._coverage = Coverage()
         if replay is None:
@@ -90,7 +91,7 @@ class Engine:
     async def run(self) -> ScanResult:
         """Scan, revert all faults, and return the result. It is partial after a cancellation, a halt or a timeout."""
         started_at = now()
-        stopped_by = await self._run_within(self._budget_seconds, self._scan())
+        stopped_by = await self._run_within(self.remaining_seconds, self._scan())
         self._judge_last_revisions()
         self._agenda.plan()  # After an early end, the trials that would have followed must count as not tested.
         cases = self._coverage.cases(stopped_by or Gap.CANCELED)
@@ -100,6 +101,7 @@ class Engine:
             stopped_by = Gap.CHECK_FAILED
         if stopped_by is None and self._has_unexplained_damage(findings):
             stopped_by = Gap.UNEXPLAINED_DAMAGE
+        self.remaining_seconds = max(0.0, self.remaining_seconds - (now() - started_at))
         if findings and stopped_by is not Gap.CANCELED:
             await self._run_within(_LOCATING_SECONDS, self._locate(findings))
         result = ScanResult(
@@ -153,8 +155,8 @@ class Engine:
         """Look for the source locations. All cases are decided by now, so nothing that happens here changes them."""
         try:
             await self._collector.locate([finding.fingerprint for finding in findings])
-        except (ScanStopped, RaftchaosError, OSError) as error:
-            log.warning("Some findings have no source location: %s", error)
+        except Exception as error:  # noqa: BLE001 - No failure here is worth the loss of the findings.
+            log.warning("Some findings have no source location: %r", error)
 
     # ---- Running
 

@@ -37,7 +37,7 @@ class ServicePhases:
         collector: DetailCollector | None = None,
     ) -> None:
         self._workload = workload
-        self._budget_seconds = budget_seconds
+        self._collector = collector or DetailCollector(workload)
         self._on_event = on_event
         self._replay = replay
         self._sequences = sequences
@@ -47,7 +47,7 @@ class ServicePhases:
             if isinstance(check, DeploymentCheck) and (replay is None or replay.check == check.name)
         ]
         if replay is not None and self._deployment_checks:  # Without checks, the engine only fills the matrix.
-            self._engine = Engine(workload, (), budget_seconds, on_event)
+            self._engine = Engine(workload, (), budget_seconds, on_event, collector=collector)
         else:
             request_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
             self._engine = Engine(workload, request_checks, budget_seconds, on_event, replay, collector)
@@ -65,8 +65,15 @@ class ServicePhases:
             return first
         stopped_by = None if first.stopped_by in _ALLOWS_FURTHER_TRIALS else first.stopped_by
         workload = self._workload.deployment(self._sequences, Gap.CANCELED if self._is_canceled else stopped_by)
-        remaining_seconds = max(0.0, self._budget_seconds - first.duration_seconds)
-        self._engine = Engine(workload, self._deployment_checks, remaining_seconds, self._on_event, self._replay)
+        remaining_seconds = self._engine.remaining_seconds
+        self._engine = Engine(
+            workload,
+            self._deployment_checks,
+            remaining_seconds,
+            self._on_event,
+            self._replay,
+            self._collector.continued_with(workload),
+        )
         return _join(first, await self._engine.run())
 
 

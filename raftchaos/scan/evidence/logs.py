@@ -59,7 +59,7 @@ def _by_pattern(output: str) -> dict[str, str]:
     lines: dict[str, str] = {}
     for text in _COLOR.sub("", output).splitlines():
         line = text[:_MAX_LINE_LENGTH]
-        lines.setdefault(_WORD_WITH_DIGIT.sub("0", line), line)
+        lines.setdefault(line if _TRACE_FRAME.match(line) else _WORD_WITH_DIGIT.sub("0", line), line)
     return lines
 
 
@@ -80,6 +80,8 @@ def _message_of(line: str) -> str:
 
 
 def logged_frames(lines: Sequence[str]) -> list[Frame]:
-    """Return the frames of the stack traces among some lines, except for those of vendored libraries."""
+    """Return the frames of the stack trace among some lines, except for those of vendored libraries."""
+    # In Go, the frames above `panic` are those of the middleware that has recovered from it.
+    lines = lines[max((index for index, line in enumerate(lines) if line.startswith("panic(")), default=0) :]
     matches = filter(None, map(_TRACE_FRAME.match, lines))
     return [Frame(match["file"], int(match["line"])) for match in matches if "vendor" not in match["file"].split("/")]

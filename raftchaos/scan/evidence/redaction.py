@@ -6,6 +6,7 @@ everything that is written like a value is removed too: quoted text, queries, an
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -17,11 +18,15 @@ _MAX_LINE_LENGTH: Final = 200
 _MAX_EXAMINED_LENGTH: Final = 2_000
 """This bounds the time that the patterns take. A value that is cut off there is masked up to the end."""
 _CREDENTIAL_WORD: Final = r"(?:pass|pwd|secret|token|key|auth|cookie|credential|signature|session.?id)"
-_URL_PASSWORD: Final = re.compile(r"://[^\s/:]*:(\S+)@")
+_URL_PASSWORD: Final = re.compile(r":(?!//)([^\s@]\S*)@")
 _QUOTED: Final = re.compile(r"""(?:(?<=\b[bfruBEFNRUX])|(?<!\w))(?P<quote>"{3}|["'`]).*""")
+_NETWORK_ERROR: Final = re.compile(
+    r"(?i)connection (reset by peer|refused|closed)|lost connection|timed out|broken pipe|server has gone away"
+)
+"""The phrases that are kept from quoted text."""
 _STRING: Final = re.compile(r"""("{3}|'{3}|["'`])(?:\\.|(?!\1).)*(\1|$)""")
 _VALUES: Final = (
-    (re.compile(r"(?<=://)\S+(?=@)|(?<=\S\?)[\w%[\].-]+=\S*"), _MASK),  # A URL's user and query.
+    (re.compile(r"(?<=://)\S+(?=@)|(?<=:)(?!//)\S+(?=@)|(?<=\S\?)[\w%[\].-]+=\S*"), _MASK),  # A URL's user and query.
     (re.compile(r"(?i)\b(bearer|basic) \S+"), rf"\1 {_MASK}"),
     (re.compile(r"(?<=\)=\().*|(?<=row contains \().*|\$\w*\$.*"), _MASK),  # PostgreSQL's details and dollar quotes.
     (re.compile(r"\b\d{6,}\b"), _MASK),
@@ -50,7 +55,9 @@ class Redactor:
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
         # A header such as `Cookie: a=b; c=d` is often logged in parts.
-        parts = {part for secret in secrets for part in (secret, *re.findall(r"[= ]([^\s;,=]+)(?=[;,]|=*$)", secret))}
+        parts = {
+            part for secret in secrets for part in (secret, *re.findall(r"(?:=|^\w+ )([^\s;,=]+)(?=[;,]|=*$)", secret))
+        }
         forms = {form for part in parts for form in (part, unquote(part), quote(part, safe=""), quote_plus(part))}
         self._secrets = sorted((form for form in forms if len(form) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
 
@@ -63,24 +70,29 @@ class Redactor:
     def source_line(self, text: str) -> str:
         """Return a line of code without its comment and the contents of its strings."""
         code = _STRING.sub(rf"\1{_MASK}\2", text.strip()[:_MAX_EXAMINED_LENGTH])
-        return _without(self.known_secrets(re.sub(r"\s+(#|//).*", "", code)), _VALUES)
+        return self._without(re.sub(r"\s+(#|//).*", "", code), _VALUES)
 
     def log_line(self, text: str) -> str:
         """Return a line of output without the values in it."""
-        examined = self.known_secrets(text).strip()[:_MAX_EXAMINED_LENGTH]
-        return _without(_QUOTED.sub(_mask_quoted, examined), _VALUES + _LOGGED_VALUES)
+        # A secret may be a word such as "password", by which the patterns recognize other secrets.
+        for secret in itertools.filterfalse(str.isalpha, self._secrets):
+            text = text.replace(secret, _MASK)
+        unquoted = _QUOTED.sub(_mask_quoted, text.strip()[:_MAX_EXAMINED_LENGTH])
+        return self._without(unquoted, _VALUES + _LOGGED_VALUES)
 
-
-def _without(text: str, patterns: Iterable[tuple[re.Pattern[str], str]]) -> str:
-    for pattern, replacement in patterns:
-        text = pattern.sub(replacement, text)
-    return text if len(text) <= _MAX_LINE_LENGTH else text[:_MAX_LINE_LENGTH] + _MASK
+    def _without(self, text: str, patterns: Iterable[tuple[re.Pattern[str], str]]) -> str:
+        for pattern, replacement in patterns:
+            text = pattern.sub(replacement, text)
+        text = self.known_secrets(text)
+        return text if len(text) <= _MAX_LINE_LENGTH else text[:_MAX_LINE_LENGTH] + _MASK
 
 
 def _mask_quoted(match: re.Match[str]) -> str:
     """Mask all from the first quotation mark to the last. Logs nest quotes without escapes, so pairs mean little."""
     text = match[0]
     marks = [mark for mark in "\"'`" if mark in text]
+    phrase = _NETWORK_ERROR.search(text)
+    masked = match["quote"] + (_MASK + phrase[0] if phrase else "") + _MASK
     if any(text.count(mark) % 2 for mark in marks):
-        return match["quote"] + _MASK
-    return match["quote"] + _MASK + match["quote"] + text[max(map(text.rindex, marks)) + 1 :]
+        return masked
+    return masked + match["quote"] + text[max(map(text.rindex, marks)) + 1 :]

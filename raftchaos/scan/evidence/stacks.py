@@ -20,6 +20,7 @@ _DISPATCHERS: Final = (
     *("starlette", "fastapi", "litestar", "uvicorn", "gunicorn", "hypercorn", "daphne", "granian", "waitress"),
     *("flask.app", "quart.app", "werkzeug.serving", "django.core.handlers", "django.views", "rest_framework.views"),
     *("django.utils.deprecation", "socketserver", "wsgiref", "tornado.web", "gevent.pywsgi", "asyncio.runners"),
+    *("aiohttp.web_app", "aiohttp.web_middlewares", "aiohttp_session", "sanic", "falcon", "io.undertow"),
     *("pytest", "_pytest", "express", "router", "koa", "koa-compose", "fastify", "hono", "next", "@nestjs/core"),
     *("org.apache.catalina", "org.eclipse.jetty.servlet", "org.springframework.web.servlet", "com.sun.net.httpserver"),
 )
@@ -59,6 +60,7 @@ class Stack(msgspec.Struct, frozen=True, rename="camel"):
     frames: tuple[Frame, ...]
     created_at: float | None = None
     """For a promise, the Unix time of its creation."""
+    is_task: bool = False
 
 
 @dataclass(frozen=True)
@@ -80,6 +82,7 @@ class Caller:
     """The frames of the user's own code, the innermost first. There is at least one."""
     callees: tuple[Frame, ...]
     """The frames of other code that the innermost one has called, in the same order."""
+    is_task: bool = False
 
 
 def waiting_stacks(snapshots: Snapshots) -> list[Stack]:
@@ -103,7 +106,7 @@ def find_caller(stacks: Sequence[Stack], command_words: Collection[str]) -> Call
             they name counts as the user's code.
     """
     is_promises = any(stack.created_at is not None for stack in stacks)
-    for own_packages in ((), command_words):
+    for own_packages in ((), set(command_words) - {module.partition(".")[0] for module in _DISPATCHERS}):
         callers = [caller for stack in stacks if (caller := _caller_in(stack, own_packages))]
         if any(map(_may_make_call, callers)):
             return _innermost_await(callers) if is_promises else _only_caller(callers)
@@ -131,7 +134,7 @@ def _caller_in(stack: Stack, own_packages: Collection[str]) -> Caller | None:
         if frame.origin is Origin.PROJECT
         or (frame.origin is Origin.LIBRARY and _is_in(frame, own_packages) and not _is_in(frame, _DISPATCHERS))
     )
-    return Caller(own_frames, stack.frames[: stack.frames.index(own_frames[0])]) if own_frames else None
+    return Caller(own_frames, stack.frames[: stack.frames.index(own_frames[0])], stack.is_task) if own_frames else None
 
 
 def _may_make_call(caller: Caller) -> bool:
@@ -147,6 +150,8 @@ def _line_of(frame: Frame) -> tuple[str, int]:
 
 def _only_caller(callers: Sequence[Caller]) -> Caller | None:
     candidates = list(filter(_may_make_call, callers))
+    # A task that awaits a bare future, as from `run_in_executor`, waits for the other candidate.
+    candidates = [caller for caller in candidates if caller.callees or not caller.is_task] or candidates
     return candidates[0] if len({_line_of(caller.frames[0]) for caller in candidates}) == 1 else None
 
 

@@ -11,7 +11,7 @@ from raftchaos.scan.evidence.stacks import Snapshots, Stack, common_stacks, wait
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.knowledge import Knowledge
-from raftchaos.scan.planning.learning import Occurrence, RequestProfile, call_key
+from raftchaos.scan.planning.learning import DistinctCall, Occurrence, RequestProfile, call_key
 from raftchaos.scan.planning.trials import Stage, Trial
 from raftchaos.scan.procedures.in_flight import Sends
 from raftchaos.scan.procedures.request import ScanRequest, set_up_fixtures
@@ -30,7 +30,7 @@ _POSITION_KEYS: Final = ("number", "after")
 def locating_trial(history: History, blamed: Call | None, profile: RequestProfile) -> Trial | None:
     """Return the trial that holds the call of a finding, or None if the request cannot be brought to make it.
 
-    An outage, or a failure of a new connection, meets the request at its first call to the dependency.
+    A fault of a whole dependency or of a new connection has a call only if no other one can be to blame.
     """
     trial = history.trial
     dependency = trial.dependency
@@ -42,12 +42,21 @@ def locating_trial(history: History, blamed: Call | None, profile: RequestProfil
     name = selector.get("name", trial.call)
     call = profile.all_calls.get((dependency, name))
     if not name or (call is not None and call.is_setup):
-        call = next(iter(profile.calls_to(dependency)), None)
+        call = _only_affected_call(history, profile)
     if call is None or call.occurrence not in (Occurrence.ALWAYS, Occurrence.AS_FALLBACK):
         return None
     position = {key: selector[key] for key in _POSITION_KEYS if key in selector and selector.get("name") == call.name}
     delay = faults.fault_at(call, "latency", {"latencyMs": _HOLD_MS}, count=1, **position)
     return faults.trial_at(profile, call, delay, Stage.HELD_CALL)
+
+
+def _only_affected_call(history: History, profile: RequestProfile) -> DistinctCall | None:
+    calls = profile.calls_to(history.trial.dependency)
+    if calls and (len(calls) == 1 or history.trial.has_fault("blackhole")):  # A request waits at its first call.
+        return calls[0]
+    failed_keys = {call_key(call) for call in history.affected_calls if call.outcome is CallOutcome.ERROR}
+    rejected = [call for call in calls if call.key in failed_keys]
+    return rejected[0] if len(rejected) == 1 else None
 
 
 class Locator:

@@ -358,6 +358,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return DeploymentWorkload(service, self._service.target, sequences, stopped_by)
 
     def timelines(self, history: History) -> tuple[Sequence[TimelineEvent], Sequence[TimelineEvent]]:
+        if history.trial.procedure is Procedure.IDLE:
+            return (), ()
         profile = self._knowledge.profiles[history.trial.request]
         calls = history.calls or history.calls_until_held
         sent_at = history.sent_at or min((call.started_at for call in calls), default=0.0)
@@ -370,7 +372,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
     async def waiting_stacks(self, history: History, call: Call | None, inspector: Inspector) -> Sequence[Stack]:
         name = history.trial.request
         trial = locating_trial(history, call, self._knowledge.profiles[name])
-        if trial is None:
+        if trial is None or history.trial.procedure is Procedure.IDLE:
             return ()
         await self._health.ensure([name])
         if trial.context:

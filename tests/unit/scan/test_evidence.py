@@ -64,11 +64,12 @@ def test_a_logged_stack_trace_has_frames(line: str) -> None:
         "can't run SELECT E'hidden",
         "DETAIL: Key (name)=(hidden) already exists",
         "unknown user hidden4711",
-        "rejected known%20hidden",
+        "rejected an%20old%20hidden",
+        "cannot open shop:hidden@tcp(db:3306)/shop",
     ],
 )
 def test_a_log_line_loses_its_secrets(line: str) -> None:
-    assert "hidden" not in Redactor(secrets_in({"API_KEY": "known hidden"})[:1] if "%" in line else ()).log_line(line)
+    assert "hidden" not in Redactor(secrets_in({"API_KEY": "an old hidden", "DB_PASSWORD": "password"})).log_line(line)
 
 
 def test_an_ordinary_error_and_the_structure_of_code_stay() -> None:

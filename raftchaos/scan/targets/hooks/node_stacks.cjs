@@ -2,13 +2,15 @@
 // Only those of incoming requests are tracked, and only while the scan takes snapshots, during which no trial runs.
 "use strict";
 
+const { promiseHooks } = require("v8");
+if (!promiseHooks) return; // Node.js before 16.14 also lacks some of the modules below.
+
 const { AsyncLocalStorage } = require("async_hooks");
 const { channel } = require("diagnostics_channel");
 const fs = require("fs");
 const path = require("path");
 const { SourceMap } = require("module");
 const { fileURLToPath } = require("url");
-const { promiseHooks } = require("v8");
 const { isMainThread } = require("worker_threads");
 
 const EXCHANGE_FOLDER = path.join(__dirname, "private");
@@ -86,6 +88,7 @@ function setTracking(isOn) {
     stopTracking = promiseHooks.createHook({ init: track, settled: (promise) => pending.delete(promise) });
   } else if (!isOn && stopTracking !== null) {
     requestStarts.unsubscribe(enterRequest);
+    isInRequest.disable();
     stopTracking();
     stopTracking = null;
     pending.clear();
@@ -108,4 +111,4 @@ function poll() {
   }
 }
 
-if (isMainThread && promiseHooks) poll();
+if (isMainThread) poll();

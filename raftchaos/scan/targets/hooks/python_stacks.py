@@ -89,10 +89,9 @@ def _stacks() -> list[dict[str, Any]]:
     innermost_frames = [frame for thread, frame in sys._current_frames().items() if thread != _thread_id()]
     if "gevent.hub" in sys.modules or "eventlet" in sys.modules:
         innermost_frames += [greenlet.gr_frame for greenlet in _instances(sys.modules["greenlet"].greenlet)]
-    stacks = [list(_calling_frames(frame)) for frame in innermost_frames]
-    if "asyncio" in sys.modules:
-        stacks += _task_stacks(sys.modules["asyncio"])
-    return [{"frames": [_describe(frame) for frame in frames]} for frames in stacks]
+    threads = [{"frames": list(map(_describe, _calling_frames(frame)))} for frame in innermost_frames]
+    tasks = _task_stacks(sys.modules["asyncio"]) if "asyncio" in sys.modules else ()
+    return [*threads, *({"frames": list(map(_describe, frames)), "isTask": True} for frames in tasks)]
 
 
 def _describe(frame: Any) -> dict[str, Any]:

@@ -75,3 +75,13 @@ async def session():
 async def with_generator():
     async with session():
         return
+
+
+def count_prices():
+    with contextlib.closing(psycopg2.connect(DATABASE_URL)) as connection:
+        connection.cursor().execute("SELECT amount FROM prices")  # GET /executor
+
+
+@app.get("/executor")
+async def with_executor():
+    await asyncio.get_running_loop().run_in_executor(None, count_prices)
