@@ -197,7 +197,7 @@ class Interceptor:
                 self._redirect(attempt, route)
                 return
             except OSError:
-                reason = UntouchedReason.NOT_REDIRECTABLE
+                reason = UntouchedReason.NOT_REDIRECTABLE if self.notifications.is_suspended(attempt.call) else None
         if attempt.was_overwritten:
             with contextlib.suppress(OSError):  # The caller is gone.
                 self.notifications.write_address(attempt.call, encode_sockaddr(attempt.family, attempt.destination))

@@ -185,6 +185,14 @@ class Notifications:
         finally:
             os.close(memory)
 
+    def is_suspended(self, call: ConnectCall) -> bool:
+        """Return False if the caller has been killed or interrupted. Its call then makes no connection."""
+        try:
+            self._validate(call)
+        except FileNotFoundError:
+            return False
+        return True
+
     def _validate(self, call: ConnectCall) -> None:
         """Raise FileNotFoundError unless the call is still suspended, so that its thread ID cannot be another's."""
         fcntl.ioctl(self.fd, _IOCTL_ID_VALID, struct.pack("=Q", call.id))

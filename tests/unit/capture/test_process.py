@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shlex
 import signal
 import sys
 
+import psutil
 import pytest
 
 from raftchaos.capture.messages import Route
@@ -86,3 +88,31 @@ async def test_a_waiting_call_delays_no_other_and_survives_the_supervisor(
     await until(lambda: server.connection_count == 2)
     assert await program.call("connect", "127.0.0.1", stalled_port) == "direct"
     await process.release()
+
+
+async def test_a_caller_that_is_killed_while_it_connects_has_not_passed_untouched(server: GreetingServer) -> None:
+    port = await server.listen()
+    untouched = []
+
+    class KillingRouting:
+        """Kills the first caller before it answers."""
+
+        has_killed = False
+
+        async def route(self, destination: str) -> Route:
+            if not self.has_killed:
+                self.has_killed = True
+                (caller,) = psutil.Process(process.pid).children()
+                caller.kill()
+                await until(lambda: has_exited(caller.pid))
+            return Route(proxy=destination)
+
+        def record_untouched(self, destination: str, reason: UntouchedReason) -> None:
+            untouched.append(reason)
+
+    connect = shlex.join([sys.executable, "-c", f"import socket; socket.create_connection(('127.0.0.1', {port}))"])
+    process = SupervisedProcess(["sh", "-c", f"{connect}; {connect}"], ProcessOptions(), KillingRouting())
+    await process.start()
+    assert await process.wait() == 0
+    await process.stop()
+    assert untouched == []
