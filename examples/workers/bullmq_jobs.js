@@ -21,5 +21,10 @@ async function produce() {
   await queue.close();
 }
 
-if (process.argv.includes("worker")) new Worker("jobs", work, { connection, ...settings }).on("error", console.error);
+function consume() {
+  const worker = new Worker("jobs", work, { connection, ...settings }).on("error", console.error);
+  process.once("SIGTERM", () => worker.close());
+}
+
+if (process.argv.includes("worker")) consume();
 else produce();

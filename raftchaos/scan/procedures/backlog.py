@@ -56,7 +56,7 @@ _MAX_RESETS_SECONDS: Final = 80.0
 _TEST_JOBS: Final = 3
 """The number of jobs that test whether the worker still works. The first may be handed to a connection that is dead."""
 _MAX_RESTARTS: Final = 3
-_KILL_COUNT: Final = 2
+_SIGNAL_ROUNDS: Final = 2
 _MAX_FREEZES: Final = 100
 """How often a worker is frozen in search of the middle of a job. About one attempt in three finds it."""
 
@@ -185,8 +185,7 @@ class WorkerTrialRunner:
                 self._missed_phases = set(phases)
                 end_worker = partial(self._end_during_job, trial.fault)
                 endings = [partial(end_worker, phase) for phase in phases] or [partial(end_worker, None)]
-                rounds = _KILL_COUNT if trial.fault is WorkerFault.KILL else 1
-                return await self._interrupt_while_working(endings * rounds)
+                return await self._interrupt_while_working(endings * _SIGNAL_ROUNDS)
             case WorkerFault.LOST_REPLY:
                 return await self._interrupt_while_working(
                     [partial(self._lose_first_replies, trial), partial(self._lose_replies, trial)]
