@@ -106,7 +106,10 @@ def _is_message(call: Call) -> bool:
 
 
 def _is_sure_effect(call: Call, profile: RequestProfile) -> bool:
-    """Return whether a call does more than a PUT, whose object is harmless as long as nothing refers to it."""
+    """Return whether a call has a new effect. The object of a PUT is harmless as long as nothing refers to it."""
+    key = call.idempotency_key_digest
+    if key and any(key == earlier.idempotency_key_digest for earlier in profile.last_calls):
+        return False
     return profile.writes and surely_writes(call, profile) and (_is_message(call) or not call.is_idempotent)
 
 
@@ -117,7 +120,8 @@ def _creates(call: Call) -> bool:
 
 def _has_record(effects: Effects, profile: RequestProfile, knowledge: Knowledge) -> bool:
     """Return whether the request may have stored something from which the effect can be completed or undone."""
-    writes = (*effects.stored, *(write for transaction in effects.unknown for write in transaction.writes))
+    # A write that has changed nothing counts too, since the record then exists already.
+    writes = (write for transaction in (*effects.committed, *effects.unknown) for write in transaction.writes)
     records = [
         write
         for write in writes

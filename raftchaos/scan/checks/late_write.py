@@ -89,7 +89,7 @@ def _is_original(write: Call, history: History, profile: RequestProfile) -> bool
     first_call = profile.calls_to(write.proxy)[0]
     if history.trial.stage is Stage.OUTAGE and first_call.key == call_key(write):
         return write.digest in first_call.stable_digests or not first_call.stable_digests
-    # A handler that keeps running after its deadline goes on with the same transaction.
+    # A handler that keeps running after its deadline continues the same transaction.
     return any(
         write in transaction.writes and any(call.fault_ids for call in transaction.writes)
         for transaction in Effects.of(history).committed

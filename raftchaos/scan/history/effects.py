@@ -1,4 +1,4 @@
-"""What a request has made permanent in a trial, compared with a normal run.
+"""Compares what a request has made permanent in a trial with a normal run.
 
 A client cannot know what became of a commit that got no reply. The scan often can, because it has chosen the fault.
 """

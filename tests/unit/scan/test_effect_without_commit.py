@@ -35,6 +35,8 @@ def unrecorded(*, follows_commit):
         pytest.param([CHARGE], [], bad(), unrecorded(follows_commit=False), id="charge"),
         pytest.param([call("postgresql", "INSERT orders"), CHARGE], [], bad(), None, id="pending record"),
         pytest.param([CHARGE], [call("payments", "POST /refunds")], bad(), None, id="compensation"),
+        pytest.param([call("postgresql", "INSERT orders", rows_changed=0), CHARGE], [], bad(), None, id="old record"),
+        pytest.param([replace(CHARGE, idempotency_key_digest="a")], [], bad(), UNDECIDED, id="always the same key"),
         pytest.param([CHARGE], [], good(), UNDECIDED, id="best effort"),
         pytest.param([replace(CHARGE, status=200)], [], bad(), UNDECIDED, id="perhaps a query"),
     ],

@@ -102,19 +102,19 @@ def pottery_service() -> Handler:
     from pottery import RedisSimpleQueue
 
     with redis_client() as client:
-        client.eval("for n = 1, ARGV[1] do redis.call('xadd', KEYS[1], '*', 'item', n) end", 1, "tickets", QUEUE_LENGTH)
+        client.eval("for n = 1, ARGV[1] do redis.call('xadd', KEYS[1], '*', 'item', n) end", 1, "coupons", QUEUE_LENGTH)
 
-    def take_ticket() -> object:
+    def take_coupon() -> object:
         with redis_client() as client:
             if not REPAIRED:
-                return RedisSimpleQueue(redis=client, key="tickets").get(timeout=1)
+                return RedisSimpleQueue(redis=client, key="coupons").get(timeout=1)
             with client.pipeline() as pipeline:
-                pipeline.watch("tickets")
-                ((ticket, _),) = pipeline.xrange("tickets", count=1)
+                pipeline.watch("coupons")
+                ((coupon, _),) = pipeline.xrange("coupons", count=1)
                 pipeline.multi()
-                return pipeline.xdel("tickets", ticket).execute()
+                return pipeline.xdel("coupons", coupon).execute()
 
-    return take_ticket
+    return take_coupon
 
 
 def glide_service() -> Handler:
