@@ -7,6 +7,7 @@ import shutil
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 from raftchaos.scan.results import ScanResult
@@ -45,8 +46,9 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=1, help="how often each version is scanned")
     parser.add_argument("--jobs", type=int, default=3, help="how many scans run side by side")
     parser.add_argument("--data-checks", action="store_true", help="run only the checks for damaged data")
+    parser.add_argument("--repaired", action="store_true", help="scan only the repaired versions")
     arguments = parser.parse_args()
-    by_name = {service.name: service for service in SERVICES}
+    by_name = {service.name: replace(service, check=None) if arguments.repaired else service for service in SERVICES}
     if unknown := set(arguments.names) - by_name.keys():
         parser.error(f"found {', '.join(unknown)}, expected some of {', '.join(by_name)}")
     options = [f"--check={name}" for name in DATA_CHECKS if arguments.data_checks]
