@@ -392,6 +392,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
 
     def _leftover(self, request: str) -> Leftover | None:
         trials = [past for past in self._knowledge.past.values() if past.trial.request == request and past.left_behind]
+        # A write that is stored although it seems to fail makes a confusing example.
+        trials.sort(key=lambda past: past.trial.has_fault("lose_reply", "blackhole") or bool(past.trial.only_for))
         largest = max(trials, key=lambda past: len(past.left_behind), default=None)
         return None if largest is None else Leftover(largest.trial.site, tuple(dict.fromkeys(largest.left_behind)))
 

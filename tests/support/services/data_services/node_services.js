@@ -61,7 +61,8 @@ const rename = (name) => pool.query("UPDATE products SET name = $1 WHERE id = 1"
 function redisClient(options, library = "ioredis") {
   const Redis = require(library);
   const timeouts = { commandTimeout: TIMEOUT_MS, socketTimeout: TIMEOUT_MS, retryStrategy: () => BACKOFF_MS };
-  return new Redis(REDIS_URL, { ...timeouts, ...options }).on("error", log);
+  const reconnectOnError = (error) => error.message.startsWith("READONLY");
+  return new Redis(REDIS_URL, { ...timeouts, reconnectOnError, ...options }).on("error", log);
 }
 
 const FAIL_FAST = { maxRetriesPerRequest: 0, enableOfflineQueue: false };
@@ -174,7 +175,8 @@ const SERVICES = {
 
   sequelize() {
     const { Sequelize } = require("sequelize");
-    const sequelize = new Sequelize(DATABASE_URL, { logging: false, dialectOptions: TIMEOUTS });
+    // The pool would otherwise keep a connection to a server that has become read-only.
+    const sequelize = new Sequelize(DATABASE_URL, { logging: false, dialectOptions: TIMEOUTS, pool: { maxUses: 1 } });
     const sendReceipt = () => post("/receipts", randomUUID());
     return {
       async write() {

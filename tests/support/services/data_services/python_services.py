@@ -125,27 +125,33 @@ def glide_service() -> Handler:
     )
     configuration = glide.GlideClientConfiguration([glide.NodeAddress("127.0.0.1", REDIS_PORT)], request_timeout=500)
     loop = asyncio.new_event_loop()
-    client = loop.run_until_complete(glide.GlideClient.create(configuration))
     threading.Thread(target=loop.run_forever, daemon=True).start()
 
-    async def read_balance() -> int:
+    async def read_balance(client: Any) -> int:
         with contextlib.suppress(glide.ConnectionError):  # A read seems safe to repeat.
             return int(await client.get("balance") or 0)
         await asyncio.sleep(TIMEOUT_SECONDS / 2)
         return int(await client.get("balance") or 0)
 
-    async def deposit() -> None:
+    async def add_one(client: Any) -> None:
         if REPAIRED:
-            balance = await read_balance()
+            balance = await read_balance(client)
             result = await client.custom_command(
                 ["EVAL", compare_and_set, "1", "balance", f"{balance}", f"{balance + 1}"]
             )
         else:
             await client.watch(["balance"])
-            batch = glide.Batch(is_atomic=True).set("balance", str(await read_balance() + 1))
+            batch = glide.Batch(is_atomic=True).set("balance", str(await read_balance(client) + 1))
             result = await client.exec(batch, raise_on_error=True)
         if result is None:
             raise RuntimeError("the balance has changed")
+
+    async def deposit() -> None:
+        client = await glide.GlideClient.create(configuration)
+        try:
+            await add_one(client)
+        finally:
+            await client.close()
 
     return lambda: asyncio.run_coroutine_threadsafe(deposit(), loop).result()
 
