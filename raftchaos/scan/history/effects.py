@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from raftchaos.model.calls import CONNECT_CALL, Call, CallOutcome
+from raftchaos.model.calls import Call, CallOutcome
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import Transaction, split_transactions
 from raftchaos.scan.history.writes import stored_writes, surely_writes
@@ -95,15 +95,13 @@ def left_behind(history: History, profile: RequestProfile) -> list[Call]:
 
 
 def has_abandoned_transaction(history: History) -> bool:
-    """Return whether the request has left an SQL transaction open on a connection that may be waiting in a pool."""
+    """Return whether the request has left an SQL transaction open on a connection that the service keeps."""
     own_ids = {call.id for call in history.calls}
     calls = (*history.trace, *history.later_calls)
     for transaction in split_transactions(calls):
         last = transaction.calls[-1]
         if not transaction.is_open or not transaction.attempted_writes or not traits_of(last.protocol).is_sql:
             continue
-        is_closed = last.outcome in (CallOutcome.CLIENT_CLOSED, CallOutcome.CONNECTION_LOST)
-        is_replaced = any(call.id > last.id and call_key(call) == (last.proxy, CONNECT_CALL) for call in calls)
-        if last.id in own_ids and not is_closed and not is_replaced:
+        if last.id in own_ids and last.connection not in history.closed_connections:
             return True
     return False

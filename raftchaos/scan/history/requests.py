@@ -75,6 +75,8 @@ class History:
     """The same calls together with background traffic, from which the request's COMMIT or ROLLBACK cannot be told."""
     later_calls: tuple[Call, ...] = ()
     """The calls that followed the trace, when the request was sent again without faults."""
+    closed_connections: frozenset[int] = frozenset()
+    """The connections of the trace that were closed by the end of the later calls."""
     wrong_responses: tuple[Response, ...] | None = None
     """The responses that were still wrong after the time to recover, or None if none could be compared."""
     verification: Verification | None = None

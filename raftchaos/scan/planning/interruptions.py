@@ -20,6 +20,8 @@ from raftchaos.scan.protocols import FaultTemplate, traits_of
 
 _MAX_STATEMENTS_PER_NAME: Final = 5
 """More statements of one name usually come from a loop, whose middle is like its beginning."""
+_MAX_RELAY_REQUESTS: Final = 3
+"""A request that gives the relay no work costs a whole timeout."""
 
 
 def transactions_at(profile: RequestProfile, call: DistinctCall) -> list[Transaction] | Exemption:
@@ -81,6 +83,18 @@ def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowled
     readers = readers_of(statements[0].proxy, knowledge)
     failures = faults.lasting_failures(profile, profile.all_calls[key])
     return [late_reply(profile, statements[0]), *(read_back(failure, readers) for failure in failures)]
+
+
+def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
+    """Yield outages of the dependencies that get writes only some time after a request, as from an outbox."""
+    writers = [profile for profile in knowledge.working_profiles if profile.writes and profile.is_concurrent]
+    calls = [call.example for call in knowledge.background_calls.values()]
+    calls += [call.example for profile in writers for call in profile.other_calls]
+    direct = {dependency for profile in knowledge.working_profiles for dependency in profile.dependencies}
+    for dependency in sorted({call.proxy for call in calls if may_write(call)} - direct):
+        for profile in writers[:_MAX_RELAY_REQUESTS]:
+            outage = faults.outage(profile, [dependency])
+            yield replace(outage, stage=Stage.SLOW, procedure=Procedure.AWAIT_RELAY, only_for="recovery")
 
 
 def has_no_timeout_to_exceed(trial: Trial, knowledge: Knowledge) -> bool:

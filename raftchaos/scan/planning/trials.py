@@ -35,6 +35,8 @@ class Procedure(Enum):
     """Send the request once, and wait for it to end."""
     REPLY_LATE = auto()
     """Send the request once, and deliver a held reply well after the request has ended."""
+    AWAIT_RELAY = auto()
+    """Send the request once, and keep the faults until the background work that it causes has met them."""
     READ_BACK = auto()
     """Send the request once, and compare the responses to the trial's bystanders before and after it."""
     REFILL = auto()

@@ -71,7 +71,10 @@ async def with_later_calls(history: History, tracer: Tracer, request: ScanReques
     known_ids = {call.id for call in history.trace}
     for _ in range(CONCURRENT_REQUESTS):
         later_calls = tuple(call for call in tracer.calls_since(history.sent_at) if call.id not in known_ids)
-        history = replace(history, later_calls=later_calls)
+        closed = (
+            call.connection for call in history.trace if call.connection not in tracer.open_connections(call.proxy)
+        )
+        history = replace(history, later_calls=later_calls, closed_connections=frozenset(closed))
         if not history.recovery.is_complete or not has_abandoned_transaction(history):
             break
         async with Sends(tracer) as sends:

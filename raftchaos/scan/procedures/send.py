@@ -169,7 +169,8 @@ class TrialRunner:
                 send = await send_and_wait()
             response = send.response()
             await self._tracer.refresh()
-            await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), _LATE_CALL_SECONDS)
+            late_seconds = full_wait if trial.procedure is Procedure.AWAIT_RELAY else _LATE_CALL_SECONDS
+            await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), late_seconds)
             await self._tracer.watch(2 * profile.linger_seconds)
             if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
                 await late_effects.outlast_client(self._tracer, faults, response)

@@ -166,9 +166,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         return _MAY_SHARE_CACHE if any(map(_may_fill_cache, earlier)) else _MAKES_NO_CALL
 
     def exploratory_trials(self) -> Iterable[Trial]:
-        return [
+        outages = [
             trial for profile in self._knowledge.working_profiles for trial in matrix.plan(profile, self._knowledge)
         ]
+        return [*outages, *interruptions.relay_outages(self._knowledge)]
 
     def conditional_trials(self, site: Site) -> Iterable[Trial]:
         if not site.request:
@@ -261,7 +262,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
 
     def attempts_allowed(self, trial: Trial) -> int:
-        return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and trial.procedure is not Procedure.IDLE else 1
+        waits_for_background = trial.procedure in (Procedure.IDLE, Procedure.AWAIT_RELAY)
+        return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and not waits_for_background else 1
 
     async def look_for_late_damage(self, upcoming: Sequence[Trial]) -> None:
         """Send the requests of the next trials, and blame any damage on the last trial, which had seemed harmless."""

@@ -33,13 +33,24 @@ ELSEWHERE = sql_transaction("INSERT orders", "COMMIT", connection=2)
     [
         pytest.param(NORMAL, leaked_transaction.TransactionInherited(("INSERT orders",), bad(), False), id="reused"),
         pytest.param([call("postgresql", "ROLLBACK"), *NORMAL], None, id="rolled back at checkout"),
-        pytest.param([call("postgresql", "connect", connection=2), *ELSEWHERE], None, id="replaced"),
+        pytest.param(
+            [call("postgresql", "connect", connection=2), *ELSEWHERE],
+            leaked_transaction.NOT_USED_AGAIN,
+            id="a growing pool",
+        ),
         pytest.param(ELSEWHERE, leaked_transaction.NOT_USED_AGAIN, id="not used again"),
     ],
 )
 def test_the_next_use_of_the_connection_decides(later, expected):
     history = interrupted(ORDER, ABANDONED, bad(), fault="blackhole", later=later)
     assert judged(leaked_transaction.CHECK, ORDER, history) == expected
+
+
+def test_closing_the_connection_ends_its_transaction():
+    history = interrupted(ORDER, ABANDONED, bad(), later=ELSEWHERE)
+    assert (
+        judged(leaked_transaction.CHECK, ORDER, dataclasses.replace(history, closed_connections=frozenset({1}))) is None
+    )
 
 
 def test_a_rollback_counts_even_if_it_looks_like_background_traffic():

@@ -153,7 +153,14 @@ def glide_service() -> Handler:
         finally:
             await client.close()
 
-    return lambda: asyncio.run_coroutine_threadsafe(deposit(), loop).result()
+    def deposit_in_time() -> None:
+        future = asyncio.run_coroutine_threadsafe(deposit(), loop)
+        try:
+            future.result(3 * TIMEOUT_SECONDS)
+        finally:
+            future.cancel()
+
+    return deposit_in_time
 
 
 SERVICES = {
