@@ -69,6 +69,8 @@ class BaseCheck:
     """Whether a weakness counts only after a control has gone well, and a repetition has shown it again."""
     judges_aftermath: bool = False
     """Whether the check also judges trials whose faults missed their call, and damage that is noticed later."""
+    judges_verification: bool = False
+    """Whether the check judges the result of the user's own verification, which follows every kind of trial."""
     compares_requests: bool = False
     """Whether the check looks at other requests than that of its trial, so that a replay must learn them too."""
     compares_trials: bool = False

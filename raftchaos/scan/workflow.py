@@ -32,7 +32,6 @@ from raftchaos.model.http_requests import split_origin
 from raftchaos.model.untouched import OVERRIDABLE_REASONS, UntouchedDestination, describe_untouched
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.check import Check, DeploymentCheck, JobCheck
-from raftchaos.scan.checks import invariant
 from raftchaos.scan.dependencies import DependencyProxies, NamedSession, select_proxies
 from raftchaos.scan.details import DetailCollector
 from raftchaos.scan.engine import Engine
@@ -116,7 +115,8 @@ class Scan:
                 f"the replay needs the check {self._replay.check}, which this scan does not run",
                 hint="pass the same options as in the scan that reported the finding",
             )
-        if self._replay and self._replay.check == invariant.CHECK.name and plan.verify is None:
+        verifying_checks = [check.name for check in self._selection.checks if check.judges_verification]
+        if self._replay and self._replay.check in verifying_checks and plan.verify is None:
             raise UsageError("this replay needs --verify", hint="pass it as in the scan that reported the finding")
         self._verifier = None if plan.verify is None else Verifier(plan.verify, plan.settings.recovery_seconds)
         self._created_at = now()

@@ -78,4 +78,5 @@ CHECK = Check(
     describe=describe,
     needs_reproduction=False,
     judges_aftermath=True,
+    judges_verification=True,
 )
