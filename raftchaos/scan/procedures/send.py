@@ -172,6 +172,8 @@ class TrialRunner:
             late_seconds = full_wait if trial.procedure is Procedure.AWAIT_RELAY else _LATE_CALL_SECONDS
             await self._tracer.wait_until(lambda: self._took_effect(trial, faults, send.sent_at), late_seconds)
             await self._tracer.watch(2 * profile.linger_seconds)
+            if trial.has_fault("redis_error") and response.outcome.is_good:
+                await self._tracer.watch(_LATE_CALL_SECONDS)  # A cache is often filled again after the response.
             if trial.procedure is Procedure.REPLY_LATE and send.has_ended:
                 await late_effects.outlast_client(self._tracer, faults, response)
             await self._tracer.revert_all()
