@@ -43,6 +43,8 @@ class IdleService:
         self._knowledge = knowledge
         self._unrepeated_calls: set[CallKey] = set()
         """The calls to dependencies that no request uses. They belong either to the start or to a slow poller."""
+        self._finished_calls: set[CallKey] = set()
+        """The calls that not even a restart has brought back, such as those of a migration."""
 
     # ---- Learning
 
@@ -70,6 +72,14 @@ class IdleService:
                 max(knowledge.settings.timeout_seconds - _WATCH_SECONDS, _WATCH_SECONDS),
             )
         calls = periodic_calls(self._tracer.calls_since(started_at), unexplained, now())
+        # A longer period was not watched in full. It may merely be the time since a similar call of the start.
+        max_period = _PERIOD_MARGIN * (now() - started_at)
+        calls = [
+            replace(call, period_seconds=math.inf)
+            if call.example.proxy in used and (call.period_seconds or 0.0) > max_period
+            else call
+            for call in calls
+        ]
         calls += [BackgroundCall(call) for key, call in log.subscriptions.items() if key in subscriptions]
         knowledge.background_calls = {call.key: call for call in calls}
         self._unrepeated_calls = {call_key(call) for call in unexplained if call.proxy in unused}
@@ -85,7 +95,8 @@ class IdleService:
 
     async def run(self, trial: Trial) -> History:
         """Inject a trial's faults while no request is in progress. The outcome is good if nothing has changed."""
-        work = self._knowledge.background_work(trial.dependency)
+        planned_work = self._knowledge.background_work(trial.dependency)
+        work = [call for call in planned_work if call.key not in self._finished_calls]
         profiles = self._compared_profiles()
         names = [profile.name for profile in profiles]
         await self._health.ensure(names)
@@ -97,6 +108,7 @@ class IdleService:
             await self._health.wait_for_start(names)
             absent = await self._await_work(work, self._knowledge.settings.recovery_seconds)
             before = await self._send(profiles)
+        self._finished_calls.update(call.key for call in absent)
         work = [call for call in work if call not in absent]
         if not work:
             return History(trial, Outcome(OutcomeKind.NO_RESPONSE), 0.0, took_effect=False)
@@ -113,7 +125,7 @@ class IdleService:
         if (exit_code := self._health.exit_code()) is not None:
             return replace(history, recovery=Recovery(exit_code=exit_code))
         if aftermath.is_as_before:
-            return replace(history, took_effect=took_effect and not absent)
+            return replace(history, took_effect=took_effect and work == planned_work)
         if self._health.can_restart:
             await self._health.restart()
             await self._health.wait_for_start(names)
