@@ -129,6 +129,10 @@ class IdleService:
         if self._health.can_restart:
             await self._health.restart()
             await self._health.wait_for_start(names)
+            # Work that a restart does not bring back has come to its own end.
+            if finished := await self._await_work(work, self._knowledge.settings.recovery_seconds):
+                self._finished_calls.update(call.key for call in finished)
+                return replace(history, took_effect=False)
         return history
 
     def _compared_profiles(self) -> list[RequestProfile]:
