@@ -10,7 +10,7 @@ from typing import Final
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
 from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.transactions import may_write
 from raftchaos.scan.planning import faults, interruptions
@@ -22,6 +22,8 @@ from raftchaos.scan.results import Dependency, Description, Finding
 ALREADY_BROKEN: Final = NotTested(
     "already_broken", "`--verify` was already failing. Fix its finding, restore the data, and scan again"
 )
+_NOT_VERIFIED: Final = NotTested("not_verified", "`--verify` timed out, was refused, or could not be run")
+_NO_VERDICT: Final = (OutcomeKind.NO_RESPONSE, OutcomeKind.NO_CONNECTION, OutcomeKind.EXCEPTION)
 _NO_INVARIANT: Final = NotApplicable("no_invariant", "the scan has no `--verify`")
 
 
@@ -53,6 +55,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return None
     if not verification.before.is_good:
         return ALREADY_BROKEN
+    if verification.after.is_rate_limited or verification.after.kind in _NO_VERDICT:
+        return _NOT_VERIFIED
     evidence = InvariantBroken(verification.after, history.outcome, history.trial.has_fault("lose_reply", "blackhole"))
     return Weakness(Severity.HIGH, evidence, profile.name)
 

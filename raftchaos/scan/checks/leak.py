@@ -74,6 +74,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Weakness(Severity.HIGH, ConnectionsLeaked(totals.failed_calls, totals.added_connections))
     if recovery.is_complete:
         return None if totals.is_exhaustive else TOO_FEW_FAILURES
+    if recovery.is_rate_limited:
+        return TOO_FEW_FAILURES
     if recovery.seconds < knowledge.settings.recovery_seconds:
         return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.
     outcome = profile.outcome if recovery.succeeds else recovery.last_failure or history.outcome

@@ -126,6 +126,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     # A command that fails after a fault has probably left data behind. That says nothing about the service.
     if not profile.is_concurrent:
         return None
+    if recovery.is_rate_limited:
+        return Gap.REQUEST_REJECTED
     if not recovery.is_complete:
         if recovery.seconds < knowledge.settings.recovery_seconds:
             return Gap.SIMILAR_FINDING  # The scan waits less once it knows that the service does not recover.

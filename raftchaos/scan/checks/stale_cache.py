@@ -31,6 +31,9 @@ NOT_VISIBLE: Final = NotTested(
     "no response shows this write. If it updates a cache, add a request that reads it, and write a `${unique}` value",
 )
 _MAY_BE_COUNTER: Final = NotTested("may_be_counter", "the call does not show whether it updates a cache")
+_ONLY_WRITE: Final = NotTested(
+    "only_write", "the scan sees no other write, so this one may be the data and not a cache"
+)
 _NO_INVALIDATION: Final = NotApplicable("no_invalidation", "the call replaces no Redis entry for a writing request")
 
 
@@ -53,6 +56,8 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield Gap.NOT_CONCURRENT
     elif not call.is_regular:
         yield Gap.COLD_CALL
+    elif not any(may_write(other.example) for other in profile.calls if other != call):
+        yield _ONLY_WRITE
     else:
         readers = interruptions.readers_of(call.dependency, knowledge)
         for failure in faults.lasting_failures(profile, call):

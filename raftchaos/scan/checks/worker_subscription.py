@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from raftchaos.model.api.scan_report import Severity
 from raftchaos.report.text import format_names
-from raftchaos.scan.cases import NotApplicable
+from raftchaos.scan.cases import NotApplicable, NotTested
 from raftchaos.scan.check import JobCheck, Judgment, Weakness
-from raftchaos.scan.history.jobs import WorkerTrialResult
+from raftchaos.scan.history.jobs import WorkerFault, WorkerTrialResult
 from raftchaos.scan.report.workers import describe_trials, queue_label
 from raftchaos.scan.results import Dependency, Description, Finding
 from raftchaos.scan.settings import WorkerSettings
@@ -15,7 +15,11 @@ from raftchaos.scan.settings import WorkerSettings
 def judge(history: WorkerTrialResult, settings: WorkerSettings) -> Judgment:
     if history.lost_subscriptions is None:
         return NotApplicable("no_subscription", "the worker had no subscription there, or did not go on by itself")
-    return Weakness(Severity.MEDIUM, history) if history.lost_subscriptions else None
+    if history.lost_subscriptions:
+        return Weakness(Severity.MEDIUM, history)
+    if history.trial.fault is WorkerFault.HALF_OPEN:
+        return NotTested("freed_by_revert", "ending this fault resets the connections, which wakes a silent subscriber")
+    return None
 
 
 def describe(finding: Finding, dependency: Dependency) -> Description:

@@ -59,6 +59,11 @@ class Outcome(Record, frozen=True, dict=True):
         return outcome
 
     @property
+    def is_rate_limited(self) -> bool:
+        """Whether the service has refused the request because there were too many."""
+        return self.status == HTTPStatus.TOO_MANY_REQUESTS
+
+    @property
     def blames_client(self) -> bool:
         """Whether the response has an unexpected status of the class 4xx."""
         is_client_error = HTTPStatus.BAD_REQUEST <= (self.status or 0) < HTTPStatus.INTERNAL_SERVER_ERROR

@@ -44,6 +44,11 @@ class Recovery:
     """Whether the request has not called a disturbed dependency again."""
 
     @property
+    def is_rate_limited(self) -> bool:
+        """Whether the request failed because the scan had sent too many."""
+        return self.exit_code is None and self.last_failure is not None and self.last_failure.is_rate_limited
+
+    @property
     def is_complete(self) -> bool:
         return self.succeeds and not self.is_disconnected and self.exit_code is None
 

@@ -31,10 +31,17 @@ class BackgroundCall:
     example: Call
     period_seconds: float | None = None
     """The longest time between two calls, or None for a subscription. It is infinite if it could not be measured."""
+    subscribers: int = 1
+    """The number of connections that have the subscription."""
 
     @property
     def key(self) -> CallKey:
         return call_key(self.example)
+
+    def is_repeated_by(self, call: Call) -> bool:
+        """Return whether a call is this one, and went no worse. A long poll stays pending, and a poller may get 404."""
+        failures = {CallOutcome.CONNECTION_LOST, CallOutcome.ERROR} - {self.example.outcome}
+        return call_key(call) == self.key and call.outcome not in failures
 
 
 class BackgroundLog:
@@ -63,6 +70,11 @@ class BackgroundLog:
     def subscriptions(self) -> dict[CallKey, Call]:
         """The subscriptions that are in force. A blocked call, such as BLPOP, counts as one."""
         return {call_key(call): call for call in self._subscriptions.values()}
+
+    def count_subscribers(self, key: CallKey) -> int:
+        """Return the number of connections with a subscription. Blocked calls come and go, so they count as one."""
+        calls = (call for call in self._subscriptions.values() if call_key(call) == key)
+        return len({call.name if call.outcome is CallOutcome.PENDING else call.connection for call in calls})
 
 
 def _waits_for_messages(call: Call) -> bool:

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import Final
 
 from raftchaos.model.api.scan_report import Need
+from raftchaos.model.calls import CallKind, CallProtocol
 from raftchaos.scan.cases import Exemption, NotApplicable, NotTested, Site
 from raftchaos.scan.history.deployments import DeploymentEvent, DeploymentTrial
 from raftchaos.scan.history.writes import words_of
@@ -24,6 +25,10 @@ _HEALTH_NAMES: Final = frozenset({"health", "healthz", "healthcheck"})
 _MAX_HOLD_SECONDS: Final = 0.5
 """Even a JVM on a busy machine ends within this time, unless it waits for its requests."""
 
+_REQUIRED_BUT_NOT_PROBED: Final = NotTested(
+    "required_but_not_probed",
+    "the health check does not call this required dependency. That is right for liveness, but rarely for readiness",
+)
 _NOT_PROBED: Final = NotApplicable("not_probed", "the endpoint does not call the dependency")
 _PARTLY_NEEDED: Final = NotTested(
     "partly_needed", "the other requests do not show whether the service is of use without the dependency"
@@ -79,9 +84,9 @@ def is_health_check(profile: RequestProfile) -> bool:
 
 
 def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemption:
-    if not knowledge.profiles[site.request].may_use(site.dependency):
-        return _NOT_PROBED
     need = overall_need(site.dependency, knowledge)
+    if not knowledge.profiles[site.request].may_use(site.dependency):
+        return _REQUIRED_BUT_NOT_PROBED if need is Need.REQUIRED else _NOT_PROBED
     if need is Need.UNKNOWN:
         return _PARTLY_NEEDED
     user = next(profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency))
@@ -105,10 +110,17 @@ def overall_need(dependency: str, knowledge: Knowledge) -> Need:
     profiles = _working_requests(knowledge)
     needs = {_need(profile, dependency, knowledge) for profile in profiles}
     if needs - {Need.UNUSED} == {Need.OPTIONAL}:
-        return Need.OPTIONAL
+        # A response does not show whether its write has been stored.
+        calls = (call for profile in profiles if profile.writes for call in profile.calls_to(dependency))
+        may_lose_data = any(call.kind is CallKind.WRITE and not _may_update_cache(call) for call in calls)
+        return Need.UNKNOWN if may_lose_data else Need.OPTIONAL
     if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
         needs.discard(Need.UNUSED)
     return Need.REQUIRED if needs == {Need.REQUIRED} else Need.UNKNOWN
+
+
+def _may_update_cache(call: DistinctCall) -> bool:
+    return call.protocol is CallProtocol.REDIS and call.example.is_idempotent
 
 
 def _required_calls(profile: RequestProfile, knowledge: Knowledge) -> list[DistinctCall]:

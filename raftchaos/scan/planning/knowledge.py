@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from raftchaos.model.calls import Call
 from raftchaos.scan.history.effects import left_behind
-from raftchaos.scan.history.outcomes import Outcome
+from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.planning.background import BackgroundCall
 from raftchaos.scan.planning.irregular_calls import with_fallback_calls
@@ -77,7 +77,12 @@ class Knowledge:
     def needs(self, request: str, call: Call) -> bool:
         """Return whether a failure of a call has made a request fail, so that the call is not best effort."""
         trials = self.past_trials(request, call.proxy)
-        return any(past.trial.call == call.name and not past.outcome.is_good for past in trials)
+        # Even a best-effort call makes its request wait if it gets no reply.
+        failures = (past for past in trials if not past.trial.has_fault("blackhole", "latency"))
+        return any(
+            past.trial.call == call.name and past.outcome.kind not in (OutcomeKind.GOOD, OutcomeKind.NO_RESPONSE)
+            for past in failures
+        )
 
     def past_trials(self, request: str, dependency: str) -> list[PastTrial]:
         """Return the trials of a request in which only this dependency had a fault."""

@@ -199,7 +199,8 @@ class Health:
             skips_dependency=bool(unused),
         )
         self._last_recovery = recovery
-        self.was_ever_down |= not self._runs_tests and (not recovery.succeeds or exit_code is not None)
+        if not (self._runs_tests or recovery.is_rate_limited):
+            self.was_ever_down |= not recovery.succeeds or exit_code is not None
         self._bypassed.update((name, dependency) for dependency in unused)
         # Without a restart, a service that merely does without an optional dependency can still be scanned.
         self._is_broken = not recovery.is_complete and (self._service is not None or not recovery.succeeds)

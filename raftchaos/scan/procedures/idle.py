@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-from raftchaos.model.calls import Call, CallOutcome
+from raftchaos.model.calls import Call
 from raftchaos.scan.history.aftermath import ChangedResponse, IdleAftermath
 from raftchaos.scan.history.content import WHOLE_BODY
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
@@ -80,7 +80,11 @@ class IdleService:
             else call
             for call in calls
         ]
-        calls += [BackgroundCall(call) for key, call in log.subscriptions.items() if key in subscriptions]
+        calls += [
+            BackgroundCall(call, subscribers=log.count_subscribers(key))
+            for key, call in log.subscriptions.items()
+            if key in subscriptions
+        ]
         knowledge.background_calls = {call.key: call for call in calls}
         self._unrepeated_calls = {call_key(call) for call in unexplained if call.proxy in unused}
 
@@ -154,11 +158,13 @@ class IdleService:
         started_at = now()
 
         def absent() -> list[BackgroundCall]:
-            calls = filter(may_poll, self._tracer.calls_since(started_at))
-            # A long poll stays pending, and a poller may get 404 even without faults.
-            made = {call_key(call) for call in calls if call.outcome is not CallOutcome.CONNECTION_LOST}
-            present = made | self._tracer.background.subscriptions.keys()
-            return [call for call in work if call.key not in present]
+            calls = list(filter(may_poll, self._tracer.calls_since(started_at)))
+            return [
+                usual
+                for usual in work
+                if self._tracer.background.count_subscribers(usual.key) < usual.subscribers
+                and not any(map(usual.is_repeated_by, calls))
+            ]
 
         await self._tracer.refresh()
         await self._tracer.wait_until(lambda: not absent(), _cycle_seconds(work) + extra_seconds)
@@ -179,9 +185,8 @@ class IdleService:
             changes = [
                 change
                 for profile in profiles
-                # The recovery check tests the requests that call the dependency themselves.
-                if not profile.may_use(trial.dependency)
-                and (change := _compare(profile, before[profile.name], after[profile.name]))
+                if (change := _compare(profile, before[profile.name], after[profile.name]))
+                and (not profile.may_use(trial.dependency) or _has_lost_content(before[profile.name], change.outcome))
             ]
             aftermath = IdleAftermath(
                 tuple(call.example.name for call in work if call.period_seconds is None),
@@ -197,6 +202,11 @@ class IdleService:
 def _cycle_seconds(work: Iterable[BackgroundCall]) -> float:
     """Return the time within which each of these calls is made."""
     return _MIN_FAULT_SECONDS + _PERIOD_MARGIN * max((call.period_seconds or 0.0 for call in work), default=0.0)
+
+
+def _has_lost_content(before: Outcome, after: Outcome) -> bool:
+    """Judge a request that calls the dependency itself. Its values may change, and another check sees its failures."""
+    return after.is_good and after.lacks_content and not before.lacks_content
 
 
 def _compare(profile: RequestProfile, before: Outcome, after: Outcome) -> ChangedResponse | None:

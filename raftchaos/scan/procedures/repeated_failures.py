@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from http import HTTPStatus
 from typing import Final
 
 from raftchaos.scan.history.aftermath import RepeatedFailures
@@ -58,4 +57,4 @@ async def fail_repeatedly(trial: Trial, request: ScanRequest, tracer: Tracer, kn
 
 
 def _is_rate_limited(sends: Sequence[Send]) -> bool:
-    return any(send.response().outcome.status == HTTPStatus.TOO_MANY_REQUESTS for send in sends)
+    return any(send.response().outcome.is_rate_limited for send in sends)

@@ -133,15 +133,19 @@ class TrialRunner:
         if not profile.is_concurrent:
             return
         await self._health.ensure([trial.request])
-        timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
-        await self._tracer.inject([brief_delay(trial.dependency, CONCURRENT_REQUESTS)])
-        async with Sends(self._tracer) as sends:
-            burst = [sends.start(self._requests[trial.request], timeout) for _ in range(CONCURRENT_REQUESTS)]
-            await sends.wait(burst, math.inf)
-        await self._tracer.revert_all()
+        await self.send_burst(profile, trial.dependency)
         # The burst may have run into a rate limit, so the request has to succeed again before its trial.
         self._health.note_faults(trial)
         self._filled_pools.add(trial.dependency)
+
+    async def send_burst(self, profile: RequestProfile, dependency: str) -> None:
+        """Send a request many times at once, so that its calls to a dependency overlap."""
+        timeout = self._knowledge.settings.timeout_seconds + CONCURRENT_REQUESTS * profile.seconds
+        await self._tracer.inject([brief_delay(dependency, CONCURRENT_REQUESTS)])
+        async with Sends(self._tracer) as sends:
+            burst = [sends.start(self._requests[profile.name], timeout) for _ in range(CONCURRENT_REQUESTS)]
+            await sends.wait(burst, math.inf)
+        await self._tracer.revert_all()
 
     async def _recover(self, history: History) -> Recovery:
         trial = history.trial

@@ -58,7 +58,8 @@ _GAPS: Final = {
     "expired, or the scan has used up a quota or a stock",
     Gap.UNEXPLAINED_DAMAGE: "the service broke, but not again in the same trial. Scan the requests one at a time",
     Gap.TESTS_FAIL: "the tests no longer passed without faults. Remove the data that they have left behind",
-    Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, or restore the data",
+    Gap.INVARIANT_FAILS: "`--verify` fails without faults. Correct it, restore the data, or look for a race "
+    "between concurrent requests",
     Gap.TEST_SKIPPED: "pytest skips the test, or expects it to fail",
     Gap.WRITES_NOT_ALLOWED: "requests that write are sent only with `--allow-writes`",
     Gap.CANNOT_BUILD: "the OpenAPI document has no usable example. Give one with `--url` or `--path-value`",

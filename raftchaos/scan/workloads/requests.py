@@ -122,8 +122,13 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if self.tracer.dropped_calls:
             self._gaps[Site()] = Gap.TOO_MANY_CALLS
         self._on_event(LearningFinished(self.dependencies(), self._scanned_requests()))
-        if self._service.verifier is not None and not (await self._service.verifier.verify()).after.is_good:
-            raise ScanStopped(Gap.INVARIANT_FAILS)
+        if self._service.verifier is not None:
+            # Some trials send a request many times at once. A race that needs no fault must not be charged to one.
+            for profile in knowledge.working_profiles:
+                for dependency in profile.dependencies[:1] if profile.writes and profile.is_concurrent else ():
+                    await self._runner.send_burst(profile, dependency)
+            if not (await self._service.verifier.verify()).after.is_good:
+                raise ScanStopped(Gap.INVARIANT_FAILS)
 
     def sites(self) -> Iterable[Site]:
         working = {profile.name: profile for profile in self._knowledge.working_profiles}
@@ -321,6 +326,11 @@ class RequestWorkload(Workload[Check, Trial, History]):
         with self._blaming_last_trial():
             control = await self._runner.run(replace(history.trial, faults=()))
         if await self._probe_damaged_request(history) is not None:
+            return False
+        # The scan's own writes may have removed a value that was always there during learning.
+        usual_content = self._knowledge.profiles[history.trial.request].content
+        is_cold_success = history.trial.preparation is Preparation.RESTART and history.outcome.is_good
+        if is_cold_success and usual_content.missing_from(control.outcome.content):
             return False
         return control.outcome.is_good and all(response.outcome.is_good for response in control.bystanders)
 

@@ -870,3 +870,23 @@ async def test_the_last_of_several_writes_with_one_name_loses_its_reply_too(depe
     checks = select_checks(Check, only=["duplicate_write"]).checks
     result = await engine_for(dependencies, [Endpoint("POST /orders", order, writes=True)], checks=checks).run()
     assert fingerprints(result) == {"duplicate_write:a:POST /items"}
+
+
+async def test_a_limit_on_failed_requests_is_no_leak(dependencies: Dependencies) -> None:
+    class LimitedService(FragileService):
+        failures = 0
+
+        async def restart(self) -> None:
+            self.failures = 0
+
+        async def handle(self) -> int:
+            if self.failures > 50:
+                return 429
+            has_succeeded = await dependencies.call("a")
+            self.failures += not has_succeeded
+            return 200 if has_succeeded else 503
+
+    service = LimitedService(dependencies)
+    checks = select_checks(Check, only=["leak", "recovery"]).checks
+    result = await engine_for(dependencies, [Endpoint("GET /cart", service.handle)], service, checks=checks).run()
+    assert (result.findings, result.stopped_by) == ((), None)
