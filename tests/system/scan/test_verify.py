@@ -26,7 +26,7 @@ def test_verify_decides_what_the_scan_can_only_note(tmp_path):
             run_sql(ports, "DELETE FROM entries")
             return run_scan(peer, *options, *TRANSFERS.scan_arguments(ports, repaired=repaired, port=port))
 
-        result = scan("--check=partial_write")
+        result = scan()
         assert not result.findings
         (note,) = build_scan_report(result).matrix.notes
         assert "left behind INSERT entries" in note
