@@ -120,7 +120,7 @@ applications-scan: $(READY)
 # tests/support/services/sample_shops describes the shops. A scan of a repaired shop must report nothing.
 scans: $(READY)
 	$(BIN)/python -m tests.system.scan weak --jobs $(or $(JOBS),3)
-	$(BIN)/python -m tests.system.scan repaired --times 10 --jobs $(or $(JOBS),3)
+	$(BIN)/python -m tests.system.scan repaired --times $(or $(RUNS),10) --jobs $(or $(JOBS),3)
 
 # tests/support/services/data_services describes the services.
 data-scans: $(READY)

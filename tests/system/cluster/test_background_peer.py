@@ -10,12 +10,13 @@ import re
 import shlex
 import socket
 import sys
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from raftchaos.identity.unix_socket import find_peer_pid
+from raftchaos.identity.unix_socket import RUNTIME_DIR_VARIABLE, find_peer_pid
 from raftchaos.network.address import parse_address
 from raftchaos.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import call_api, orchestration, wait_until
@@ -148,7 +149,10 @@ def test_no_peer_starts_if_a_cluster_was_named(laptop: Laptop) -> None:
     login.parent.mkdir(mode=0o700, parents=True)
     login.write_text(json.dumps({"prod": {"peers": [unused_address], "token": "", "authorities": ""}}))
     login.chmod(0o600)
-    laptop.assert_refused("the token does not say which cluster it is for", code=5)  # the login is used, not a new peer
+    # The peer of an earlier test may still run, and would be preferred to the login.
+    with tempfile.TemporaryDirectory(dir="/tmp") as runtime_folder:
+        command = f"{RUNTIME_DIR_VARIABLE}={runtime_folder} {RUN}"
+        laptop.assert_refused("the token does not say which cluster it is for", command, code=5)
 
 
 def test_no_peer_starts_with_settings_that_need_explicit_consent(laptop: Laptop) -> None:
