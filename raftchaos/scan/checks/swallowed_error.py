@@ -14,6 +14,7 @@ The signs are guesses, so a write that is lost without any of them counts as not
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from http import HTTPStatus
 from typing import Final
@@ -46,6 +47,11 @@ from raftchaos.scan.results import Dependency, Description, Finding
 
 _REDIS_STORING_COMMANDS: Final = frozenset({"HSET", "HMSET", "LPUSH", "RPUSH", "SADD", "ZADD", "XADD"})
 """The commands that add to a collection. The others, such as SET, DEL and INCR, mostly serve caches and rate limits."""
+_ASSIGNMENTS: Final = re.compile(r"UPDATE .+? SET (.+?) WHERE ", re.IGNORECASE)
+_ASSIGNED_COLUMN: Final = re.compile(r"""(\w+)["`]? ?=""")
+_LAST_USE_COLUMN: Final = re.compile(r"last_?(seen|login|sign_?in|used|activ|access|visit)", re.IGNORECASE)
+_ROW_TIMESTAMP_COLUMN: Final = re.compile(r"updated_?at", re.IGNORECASE)
+"""The column that ORMs add to every UPDATE."""
 
 MAY_BE_BEST_EFFORT: Final = NotTested(
     "may_be_best_effort",
@@ -129,15 +135,35 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     )
     if not (stored_nothing or first_insert in lost_writes or ignores_status):
         return MAY_BE_BEST_EFFORT
+    if history.outcome.status != HTTPStatus.CREATED and _has_other_message(history, profile):
+        return _MAY_REPORT_ERROR
     evidence: Evidence = FailedWriteConfirmed(history.outcome)
     if failed_commits:
         evidence = FailedCommitConfirmed(history.outcome, failed_commits[-1].is_aborted)
     return Weakness(Severity.HIGH, evidence, profile.name, BACKGROUND_WORK_SECONDS)
 
 
+def _has_other_message(history: History, profile: RequestProfile) -> bool:
+    """Return whether the response has a flag or a text that it had neither before nor after the fault."""
+    usual = profile.content
+    during = history.outcome.content
+    after = history.recovery.content
+    unusual_paths = {*usual.changed_in(during), *usual.added_in(during)} - during.number_paths
+    return bool(unusual_paths.difference(usual.changed_in(after), usual.added_in(after)))
+
+
+def _only_records_use(write: Call) -> bool:
+    """Return whether a statement updates nothing but columns such as `last_login`."""
+    assignments = _ASSIGNMENTS.match(write.statement)
+    if assignments is None:
+        return False
+    columns = [name for name in _ASSIGNED_COLUMN.findall(assignments[1]) if not _ROW_TIMESTAMP_COLUMN.fullmatch(name)]
+    return bool(columns) and all(map(_LAST_USE_COLUMN.match, columns))
+
+
 def _may_be_essential(write: Call, profile: RequestProfile, knowledge: Knowledge) -> bool:
     """Return whether a write could be the purpose of the request, rather than a side effect."""
-    if not profile.writes or not surely_writes(write, profile):
+    if not profile.writes or not surely_writes(write, profile) or _only_records_use(write):
         return False
     if write.protocol is CallProtocol.REDIS:
         # Beside any other store, Redis is taken to be a cache.
