@@ -6,6 +6,7 @@ everything that is written like a value is removed too: quoted text, queries, an
 
 from __future__ import annotations
 
+import base64
 import itertools
 import re
 from collections.abc import Iterable, Mapping
@@ -19,6 +20,8 @@ _MAX_EXAMINED_LENGTH: Final = 2_000
 """This bounds the time that the patterns take. A value that is cut off there is masked up to the end."""
 _CREDENTIAL_WORD: Final = r"(?:pass|pwd|secret|token|key|auth|cookie|credential|signature|session.?id)"
 _URL_PASSWORD: Final = re.compile(r":(?!//)([^\s@]\S*)@")
+_BASIC_CREDENTIALS: Final = re.compile(r"(?ai)basic ((?:[a-z\d+/]{4})*(?:[a-z\d+/]{2}==|[a-z\d+/]{3}=)?)")
+_COMMENT: Final = re.compile(r"\s*(?:/\*.*?(?:\*/|$)|(?<=[\s;,)])(?:#|//).*)")
 _QUOTED: Final = re.compile(r"""(?:(?<=\b[bfruBEFNRUX])|(?<!\w))(?P<quote>"{3}|["'`]).*""")
 _NETWORK_ERROR: Final = re.compile(
     r"(?i)connection (reset by peer|refused|closed)|lost connection|timed out|broken pipe|server has gone away"
@@ -50,14 +53,19 @@ def secrets_in(settings: Mapping[str, str]) -> list[str]:
     return secrets
 
 
+def _parts_of(secret: str) -> list[str]:
+    """Return what a service may log after parsing a header: the values of cookies, a token, or Basic credentials."""
+    parts: list[str] = re.findall(r"(?:=|^\w+ )([^\s;,=]+)(?==*(?:[;,]|$))", secret)
+    if basic := _BASIC_CREDENTIALS.fullmatch(secret):
+        parts += base64.b64decode(basic[1]).decode(errors="replace").split(":", 1)
+    return parts
+
+
 class Redactor:
     """Masks known secrets, also if they are URL-encoded, and whatever may be an unknown one."""
 
     def __init__(self, secrets: Iterable[str] = ()) -> None:
-        # A header such as `Cookie: a=b; c=d` is often logged in parts.
-        parts = {
-            part for secret in secrets for part in (secret, *re.findall(r"(?:=|^\w+ )([^\s;,=]+)(?=[;,]|=*$)", secret))
-        }
+        parts = {part for secret in secrets for part in (secret, *_parts_of(secret))}
         forms = {form for part in parts for form in (part, unquote(part), quote(part, safe=""), quote_plus(part))}
         self._secrets = sorted((form for form in forms if len(form) >= _MIN_SECRET_LENGTH), key=len, reverse=True)
 
@@ -70,7 +78,7 @@ class Redactor:
     def source_line(self, text: str) -> str:
         """Return a line of code without its comment and the contents of its strings."""
         code = _STRING.sub(rf"\1{_MASK}\2", text.strip()[:_MAX_EXAMINED_LENGTH])
-        return self._without(re.sub(r"\s+(#|//).*", "", code), _VALUES)
+        return self._without(_COMMENT.sub("", code), _VALUES)
 
     def log_line(self, text: str) -> str:
         """Return a line of output without the values in it."""

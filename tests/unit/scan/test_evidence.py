@@ -72,6 +72,16 @@ def test_a_log_line_loses_its_secrets(line: str) -> None:
     assert "hidden" not in Redactor(secrets_in({"API_KEY": "an old hidden", "DB_PASSWORD": "password"})).log_line(line)
 
 
+@pytest.mark.parametrize("header", ["Basic YW5uOmhpZGRlbg==", "Basic aGlkZGVuOg==", "sid=hidden==; theme=dark"])
+def test_a_log_line_loses_the_parsed_parts_of_a_header(header: str) -> None:
+    assert Redactor([header, "Basic plans"]).log_line("Error: cannot check hidden") == "Error: cannot check …"
+
+
+@pytest.mark.parametrize("comment", [" /* hidden */", " /* hidden", "//hidden", "#hidden"])
+def test_a_source_line_loses_its_comment(comment: str) -> None:
+    assert Redactor().source_line("this.#run(key)" + comment) == "this.#run(key)"
+
+
 def test_an_ordinary_error_and_the_structure_of_code_stay() -> None:
     error = "psycopg2.OperationalError: server closed the connection unexpectedly"
     assert Redactor().log_line(error) == error
