@@ -104,6 +104,8 @@ class Leftover(Record, frozen=True):
     failure: Site
     writes: tuple[tuple[Text, Text], ...]
     """The dependency and the name of each write."""
+    is_reply_lost: bool = False
+    """Whether the dependency has carried out the call, and only its reply did not arrive."""
 
 
 class ScannedRequest(Record, frozen=True):

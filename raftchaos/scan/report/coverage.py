@@ -104,8 +104,9 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
 def _describe_leftover(leftover: Leftover) -> str:
     site = leftover.failure
     writes = format_names([f"{name} at {dependency}" for dependency, name in leftover.writes])
+    failure = "got no reply from" if leftover.is_reply_lost else "failed at"
     return (
-        f"Note: when {site.call or 'a call'} failed at {site.dependency}, {request_label(site.request)} failed too, "
+        f"Note: when {site.call or 'a call'} {failure} {site.dependency}, {request_label(site.request)} failed, "
         f"and left behind {writes}."
     )
 

@@ -407,7 +407,10 @@ class RequestWorkload(Workload[Check, Trial, History]):
         # A write that is stored although it seems to fail makes a confusing example.
         trials.sort(key=lambda past: past.trial.has_fault("lose_reply", "blackhole") or bool(past.trial.only_for))
         largest = max(trials, key=lambda past: len(past.left_behind), default=None)
-        return None if largest is None else Leftover(largest.trial.site, tuple(dict.fromkeys(largest.left_behind)))
+        if largest is None:
+            return None
+        is_reply_lost = largest.trial.has_fault("lose_reply", "blackhole")
+        return Leftover(largest.trial.site, tuple(dict.fromkeys(largest.left_behind)), is_reply_lost)
 
     def _scanned_requests(self) -> tuple[ScannedRequest, ...]:
         return tuple(

@@ -6,11 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.model.calls import CallProtocol
-from raftchaos.scan.cases import Gap
+from raftchaos.scan.cases import Gap, Site
 from raftchaos.scan.checks import (
     partial_write,
 )
 from raftchaos.scan.history.effects import left_behind, names_of
+from raftchaos.scan.report.coverage import _describe_leftover
+from raftchaos.scan.results import Leftover
 from tests.support.scan_traces import (
     REJECTED,
     RESET,
@@ -63,6 +65,12 @@ def test_separate_commits_are_only_noted(fault, leftover):
     history = interrupted(request, [debit, replace(credit, **RESET)], bad(), fault=fault)
     assert names_of(left_behind(history, request)) == leftover
     assert judged(partial_write.CHECK, request, history) == (partial_write.MAY_BE_INTENDED if leftover else None)
+
+
+def test_a_note_does_not_say_that_a_commit_failed_if_only_its_reply_was_lost():
+    commit = Site("POST /transfers", "postgresql", "COMMIT")
+    leftover = Leftover(commit, (("postgresql", "INSERT debits"),), is_reply_lost=True)
+    assert "when COMMIT got no reply from postgresql" in _describe_leftover(leftover)
 
 
 def test_each_statement_of_a_name_is_interrupted_in_three_ways():
