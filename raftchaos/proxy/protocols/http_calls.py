@@ -20,6 +20,9 @@ _IDEMPOTENCY_HEADER: Final = re.compile(
 """The names under which APIs accept an idempotency key. Most use `Idempotency-Key`, with or without a prefix."""
 _WORD_SEGMENT: Final = re.compile(r"(?:[A-Za-z_.$:~-]{0,40}|v\d{1,2}(?:\.\d{1,2})?(?:[a-z]+\d?)?|oauth2)")
 """A path segment that is a word or a version. Any other segment is taken for a value, and may be a secret."""
+_MIN_TOKEN_LENGTH: Final = 16
+_MAX_CAPITALS_SHARE: Final = 0.3
+"""About half of the letters of a random token are capitals, and far fewer in a name such as `getUserProfileById`."""
 
 _GRPC_METHOD: Final = re.compile(r"/([\w.]{1,150}/(\w{1,100}))", re.ASCII)
 # The verbs follow the naming conventions for standard methods (https://google.aip.dev/130).
@@ -51,8 +54,14 @@ def begin_http_call(calls: CallTracker, head: RequestHead, protocol: CallProtoco
 def http_call_name(method: str, path: str) -> str:
     """Return a name such as `GET /users/*`, in which `*` replaces each path segment that looks like a value."""
     printable_method, _, endpoint = endpoint_of(method, path).partition(" ")
-    segments = [segment if _WORD_SEGMENT.fullmatch(segment) else "*" for segment in endpoint.split("/")]
+    segments = [segment if _is_word(segment) else "*" for segment in endpoint.split("/")]
     return f"{printable_method} {'/'.join(segments)}"
+
+
+def _is_word(segment: str) -> bool:
+    if not _WORD_SEGMENT.fullmatch(segment):
+        return False
+    return len(segment) < _MIN_TOKEN_LENGTH or sum(map(str.isupper, segment)) <= _MAX_CAPITALS_SHARE * len(segment)
 
 
 def _http_kind(head: RequestHead) -> CallKind:

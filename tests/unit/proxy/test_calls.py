@@ -512,7 +512,12 @@ def test_a_query_of_a_function_may_write(sql: bytes, kind: CallKind) -> None:
 
 @pytest.mark.parametrize(
     ("path", "expected"),
-    [("/v1/charges/ch_3a", "/v1/charges/*"), ("/users/a@example.com/", "/users/*/"), ("/bot1:AAb/send", "/*/send")],
+    [
+        ("/v1/charges/ch_3a", "/v1/charges/*"),
+        ("/users/a@example.com/", "/users/*/"),
+        ("/bot1:AAb/send", "/*/send"),
+        ("/getUserProfileById/qWZxkPLmaRTyuVBnoKsdHJce", "/getUserProfileById/*"),
+    ],
 )
 def test_http_names_have_no_values(path: str, expected: str) -> None:
     assert http_call_name("GET", path) == f"GET {expected}"
