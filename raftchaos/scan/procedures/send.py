@@ -234,6 +234,11 @@ class TrialRunner:
     async def _keep_sending(self, trial: Trial) -> History:
         profile = self._knowledge.profiles[trial.request]
         settings = self._knowledge.settings
+        # These faults affect only open connections, and a pool may have closed its idle ones.
+        async with Sends(self._tracer) as sends:
+            send = sends.start(self._requests[trial.request], settings.timeout_seconds + profile.seconds)
+            await sends.wait([send], math.inf)
+        await self._tracer.watch(2 * profile.linger_seconds)
         faults = await self._tracer.inject(trial.faults)
         started_at = now()
         failed_sends = 0

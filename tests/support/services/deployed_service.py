@@ -21,6 +21,8 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 _TIMEOUT_SECONDS = 3.0
+_SHORT_TIMEOUT_SECONDS = 0.4
+_IDLE_SECONDS = 0.45
 _WORK_SECONDS = 1.0
 _RETRY_SECONDS = 0.2
 
@@ -30,9 +32,8 @@ class Service:
 
     def __init__(self, redis_port: int, mode: str) -> None:
         self.mode = mode
-        self.redis: Any = Redis(
-            host="127.0.0.1", port=redis_port, socket_timeout=_TIMEOUT_SECONDS, retry=Retry(NoBackoff(), 0)
-        )
+        timeout = _SHORT_TIMEOUT_SECONDS if mode == "no-handler-short-timeout" else _TIMEOUT_SECONDS
+        self.redis: Any = Redis(host="127.0.0.1", port=redis_port, socket_timeout=timeout, retry=Retry(NoBackoff(), 0))
         self.currency = ""
         self.tasks: list[asyncio.Task[None]] = []
 
@@ -73,6 +74,16 @@ class Service:
                 raise
         return "ok"
 
+    async def notes(self) -> object:
+        while self.tasks:
+            self.tasks.pop().cancel()
+        self.tasks.append(asyncio.create_task(self.close_when_idle()))
+        return await self.redis.set("note", "text")
+
+    async def close_when_idle(self) -> None:
+        await asyncio.sleep(_IDLE_SECONDS)
+        await self.redis.connection_pool.disconnect(inuse_connections=False)
+
     async def exports(self) -> object:
         name = uuid.uuid4().hex
         await self.redis.sadd("running", name)
@@ -95,7 +106,7 @@ async def main(port: int, redis_port: int, mode: str) -> None:
     service = Service(redis_port, mode)
     await service.start()
     stopping = asyncio.Event()
-    if mode != "no-handler":
+    if not mode.startswith("no-handler"):
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
     application = web.Application()
     application.router.add_route("*", "/{handler}", service.handle)

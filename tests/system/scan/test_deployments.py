@@ -40,6 +40,7 @@ def scan(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ScanService]:
     ("mode", "repaired_mode", "requests", "fingerprint"),
     [
         ("no-handler", "sound", ["/stock"], "shutdown:request_fails"),
+        ("no-handler-short-timeout", "sound", ["/stock"], "shutdown:request_fails"),
         ("never-ends", "sound", ["/stock"], "shutdown:keeps_running"),
         ("abandons-work", "sound", ["POST /exports"], "accepted_work:POST /exports"),
         ("keeps-default", "sound", ["/settings", "/stock"], "startup:redis:wrong_state"),
@@ -63,6 +64,11 @@ def test_a_weakness_replays_until_it_is_repaired(
 @pytest.mark.parametrize("mode", ["strict", "patient"])
 def test_a_service_may_exit_or_wait_without_a_required_dependency(scan: ScanService, mode: str) -> None:
     assert [case.check for case in scan(mode, ["/settings", "/stock"], "--check=startup").passed] == ["startup"]
+
+
+def test_a_failover_meets_a_pool_that_closes_idle_connections(scan: ScanService) -> None:
+    (finding,) = scan("sound", ["PUT /notes"], "--check=failover").findings
+    assert scan("sound", ["PUT /notes"], f"--replay={finding.replay}").has_replayed_finding
 
 
 def test_the_stop_signal_can_be_chosen(scan: ScanService) -> None:

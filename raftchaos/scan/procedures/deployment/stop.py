@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from raftchaos.model.calls import Call
 from raftchaos.scan.cases import Gap
 from raftchaos.scan.history.deployments import DeploymentHistory, DeploymentTrial, RestartHistory, StopHistory
+from raftchaos.scan.history.requests import Response
 from raftchaos.scan.history.writes import may_be_essential, resource_of, stored_writes
 from raftchaos.scan.planning import faults
 from raftchaos.scan.planning.deployments import call_to_hold
@@ -50,11 +51,18 @@ class StopProcedure:
         self._knowledge = service.knowledge
         self._settings = service.knowledge.settings
         self._work: dict[str, _AcceptedWork | None] = {}
+        self._hold_limit_seconds: float | None = None
 
     # ---- A request in flight
 
     async def stop_during_request(self, trial: DeploymentTrial) -> DeploymentHistory:
         """Hold a call, send the signal, release the call, and wait for the response and the end of the service."""
+        if self._hold_limit_seconds is None:
+            # A replay has held no call yet, so it does not know whether the client gives up early.
+            response = await self._response_without_signal(trial)
+            self._hold_limit_seconds = (
+                math.inf if response is None or response.outcome.is_good else response.seconds / 2
+            )
         await self._service.ensure_working(trial.request)
         development_server = await self._target.development_server()
         grace_seconds = self._settings.stop_grace_seconds
@@ -75,17 +83,22 @@ class StopProcedure:
 
     async def survives_held_call(self, trial: DeploymentTrial) -> bool:
         """Return whether the request succeeds if its call is held in the same way, but there is no signal."""
+        response = await self._response_without_signal(trial)
+        return response is not None and response.outcome.is_good
+
+    async def _response_without_signal(self, trial: DeploymentTrial) -> Response | None:
         await self._service.ensure_working(trial.request)
         async with Sends(self._tracer) as sends:
             send = await self._send_with_held_call(trial, sends, sends_signal=False)
             await sends.wait(sends.started, math.inf)
-        return send is not None and send.response().outcome.is_good
+        return None if send is None else send.response()
 
     async def _send_with_held_call(self, trial: DeploymentTrial, sends: Sends, *, sends_signal: bool) -> Send | None:
         """Return the send once its call has been released, or None if it did not wait for the call."""
         tracer = self._tracer
         profile = self._knowledge.profiles[trial.request]
         call, hold_seconds = call_to_hold(profile, self._knowledge)
+        hold_seconds = min(hold_seconds, self._hold_limit_seconds or math.inf)
         (fault,) = await tracer.inject([faults.fault_at(call, "blackhole", {})])
         timeout = self._settings.stop_grace_seconds + self._settings.timeout_seconds
         send = sends.start(self._service.requests[trial.request], timeout)
