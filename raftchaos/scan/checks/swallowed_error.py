@@ -27,6 +27,7 @@ from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.effects import Effects
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.transactions import Transaction
 from raftchaos.scan.history.writes import (
     BACKGROUND_WORK_SECONDS,
     BOOKKEEPING_WORDS,
@@ -135,6 +136,11 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     )
     if not (stored_nothing or first_insert in lost_writes or ignores_status):
         return MAY_BE_BEST_EFFORT
+    return _judge_response(history, profile, failed_commits)
+
+
+def _judge_response(history: History, profile: RequestProfile, failed_commits: list[Transaction]) -> Judgment:
+    """Judge the response of a request that has lost an essential write."""
     if history.outcome.status != HTTPStatus.CREATED and _has_other_message(history, profile):
         return _MAY_REPORT_ERROR
     evidence: Evidence = FailedWriteConfirmed(history.outcome)
