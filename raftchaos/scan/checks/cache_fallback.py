@@ -14,7 +14,7 @@ from raftchaos.model.calls import CallKind, CallOutcome, CallProtocol
 from raftchaos.model.scan.trials import TrialFault
 from raftchaos.records.record import Text
 from raftchaos.scan.cases import Gap, NotApplicable, NotTested
-from raftchaos.scan.check import Check, Evidence, Judgment, Plan, Weakness
+from raftchaos.scan.check import SERVICE_EXITED, Check, Evidence, Judgment, Plan, Weakness
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
 from raftchaos.scan.history.writes import may_write
@@ -63,6 +63,8 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
         return Gap.NO_OUTCOME
     if outage.outcome.is_good:
         return None
+    if outage.has_service_exited:  # The request may have been in the middle of its fallback.
+        return SERVICE_EXITED
     answered = [call for call in history.calls if call.outcome is CallOutcome.ANSWERED]
     reads = [call for call in answered if call.proxy != cache and (call.kind is CallKind.READ or may_write(call))]
     further_reads = Counter(map(call_key, reads)) - Counter(map(call_key, profile.last_calls))

@@ -27,7 +27,8 @@ class PastTrial:
     has_pending_call: bool
     reached_dependencies: frozenset[str]
     left_behind: tuple[CallKey, ...] = ()
-    """The writes that became permanent, if the request failed before it had made all of them."""
+    """The usual writes that became permanent, if the request failed before it had made all of them."""
+    has_service_exited: bool = False
 
 
 @dataclass
@@ -59,6 +60,7 @@ class Knowledge:
             self.profiles[trial.request] = with_fallback_calls(self.profiles[trial.request], history)
         # A connection alone proves little, since pools open them on their own.
         reached = frozenset(call.proxy for call in history.calls if call.kind not in SETUP_KINDS)
+        profile = self.profiles[trial.request]
         self.past[history.trial.key] = PastTrial(
             history.trial,
             history.outcome,
@@ -66,7 +68,8 @@ class Knowledge:
             len(history.affected_calls),
             history.has_pending_call,
             reached,
-            tuple(map(call_key, left_behind(history, self.profiles[trial.request]))),
+            tuple(call_key(write) for write in left_behind(history, profile) if profile.distinct_call(write)),
+            history.recovery.exit_code is not None,
         )
 
     def background_work(self, dependency: str) -> list[BackgroundCall]:

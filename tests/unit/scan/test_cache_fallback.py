@@ -6,10 +6,10 @@ import pytest
 
 from raftchaos.model.calls import Call
 from raftchaos.proxy.protocols.redis.misses import with_absent_key
-from raftchaos.scan.check import Weakness
+from raftchaos.scan.check import SERVICE_EXITED, Weakness
 from raftchaos.scan.checks import cache_fallback
 from raftchaos.scan.history.outcomes import Outcome
-from raftchaos.scan.history.requests import History
+from raftchaos.scan.history.requests import History, Recovery
 from raftchaos.scan.planning.trials import Trial
 from tests.support.scan_traces import bad, call, good, knowledge_of, profile
 
@@ -38,6 +38,18 @@ def test_only_a_cache_needs_a_fallback(
     knowledge.remember(History(outage, bad(), 0.1, True))
     judgment = cache_fallback.judge(History(miss, outcome, 0.1, True, tuple(after_miss)), request, knowledge)
     assert isinstance(judgment, Weakness) is is_weakness
+
+
+def test_an_exit_during_the_outage_does_not_show_that_a_fallback_is_missing() -> None:
+    request = profile("GET /items", [GET])
+    knowledge = knowledge_of(request)
+    outage, miss = (
+        item for item in cache_fallback.plan(request, request.calls[0], knowledge) if isinstance(item, Trial)
+    )
+    knowledge.remember(History(outage, bad(), 0.1, True, recovery=Recovery(exit_code=1)))
+    assert (
+        cache_fallback.judge(History(miss, good(), 0.1, True, (GET, SELECT, SET)), request, knowledge) == SERVICE_EXITED
+    )
 
 
 def test_a_miss_changes_only_a_complete_first_key() -> None:

@@ -71,6 +71,14 @@ def test_a_note_does_not_say_that_a_commit_failed_if_only_its_reply_was_lost():
     commit = Site("POST /transfers", "postgresql", "COMMIT")
     leftover = Leftover(commit, (("postgresql", "INSERT debits"),), is_reply_lost=True)
     assert "when COMMIT got no reply from postgresql" in _describe_leftover(leftover)
+def test_the_note_leaves_out_a_background_write_that_coincides_with_the_request():
+    debit, credit = (call("postgresql", name) for name in WRITES)
+    request = profile("POST /transfers", [debit, credit])
+    cleanup = call("postgresql", "INSERT statistics", connection=2)
+    history = interrupted(request, [debit, cleanup, replace(credit, **RESET)], bad())
+    knowledge = knowledge_of(request)
+    knowledge.remember(history)
+    assert knowledge.past[history.trial.key].left_behind == ((debit.proxy, debit.name),)
 
 
 def test_each_statement_of_a_name_is_interrupted_in_three_ways():
