@@ -79,8 +79,9 @@ def judge(history: History, profile: RequestProfile, knowledge: Knowledge) -> Ju
     refused = [call for call in calls if call.outcome is CallOutcome.ERROR and call.connection not in new_connections]
     # A pipeline has several errors, even if its connection is closed at once.
     refusals = Counter((call.connection, call.name) for call in refused)
-    calls_per_send = max(call.max_count for call in profile.calls_to(history.trial.dependency))
-    if max(refusals.values(), default=0) < _MIN_REFUSALS * calls_per_send:
+    calls_per_send = {call.name: call.max_count for call in profile.calls_to(history.trial.dependency)}
+    most_calls = max(calls_per_send.values())
+    if all(count < _MIN_REFUSALS * calls_per_send.get(name, most_calls) for (_, name), count in refusals.items()):
         return STILL_REPLACING
     evidence = StaysOnReplica(history.failed_sends, history.seconds, history.outcome)
     return Weakness(Severity.MEDIUM, evidence, is_reproduced=True)

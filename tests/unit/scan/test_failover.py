@@ -23,3 +23,13 @@ def test_a_pool_that_discards_each_read_only_connection_is_not_blamed(
     judgment = failover.judge(History(trial, bad(), 10.0, True, calls), request, knowledge)
     assert judgment is not None
     assert isinstance(judgment, Weakness) is is_weakness
+
+
+def test_frequent_reads_do_not_raise_the_number_of_refusals_that_a_write_needs() -> None:
+    reads = [call("postgresql", "SELECT users") for _ in range(5)]
+    request = profile("POST /notes", [call("postgresql", "INSERT notes"), *reads])
+    knowledge = knowledge_of(request)
+    (trial,) = failover.plan(request, request.calls[0], knowledge)
+    assert isinstance(trial, Trial)
+    calls = tuple(call("postgresql", "INSERT notes", connection=1, **REJECTED) for _ in range(3))
+    assert isinstance(failover.judge(History(trial, bad(), 10.0, True, calls), request, knowledge), Weakness)
