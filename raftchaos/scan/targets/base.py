@@ -52,6 +52,9 @@ class ServiceTarget(Target, Lifecycle, Protocol):
     async def development_server(self) -> str:
         """Return the name of the running server if it is known not to be meant for production, or an empty string."""
 
+    def expire_sessions(self) -> None:
+        """Make the requests log in again when they are next prepared, as they do after each start."""
+
 
 class WorkerTarget(Lifecycle, Protocol):
     """The worker of a job queue."""

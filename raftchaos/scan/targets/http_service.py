@@ -32,11 +32,11 @@ class RestartableService:
         """Start the service again, and wait until it listens. If it never does, the next requests show that."""
         deadline = time.monotonic() + self._start_timeout
         await self._command.start_and_wait_for(lambda: readiness.wait_until_listening(self._origins, deadline))
-        self._expire_sessions()
+        self.expire_sessions()
 
     async def start(self) -> None:
         await self._command.start()
-        self._expire_sessions()
+        self.expire_sessions()
 
     async def signal(self, number: Signals) -> None:
         await self._command.signal(number)
@@ -57,7 +57,7 @@ class RestartableService:
         header = await readiness.server_header(self._origins[0])
         return find_development_server(header, command_lines(self._command.processes()))
 
-    def _expire_sessions(self) -> None:
+    def expire_sessions(self) -> None:
         for request in self._requests:
             request.session.may_have_expired = True
 

@@ -57,6 +57,12 @@ class Service:
             await self.load()
         return {"currency": self.currency or "USD", "process": os.getpid()}
 
+    async def login(self) -> object:
+        return await self.redis.incr("logins")
+
+    async def account(self) -> object:
+        return {"logins": int(await self.redis.get("logins"))}
+
     async def stock(self) -> object:
         return [await self.redis.llen("shelves"), await self.redis.scard("items")]
 

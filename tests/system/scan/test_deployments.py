@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 from raftchaos.scan.results import ScanResult
 from raftchaos.subprocesses.ports import free_port
+from tests.applications.experiments import document
 from tests.support.services import deployed_service
 from tests.support.services.real_servers import redis
 from tests.support.services.sample_shops.scans import run_scan, running_peer
@@ -74,3 +77,20 @@ def test_a_failover_meets_a_pool_that_closes_idle_connections(scan: ScanService)
 def test_the_stop_signal_can_be_chosen(scan: ScanService) -> None:
     (finding,) = scan("sound", ["/stock"], "--check=shutdown", "--stop-signal=SIGUSR1").findings
     assert finding.evidence["signal"] == "SIGUSR1"
+
+
+def test_a_value_that_each_login_changes_costs_no_further_start(tmp_path: Path) -> None:
+    port = free_port()
+    spec = {
+        "baseUrl": f"http://127.0.0.1:{port}",
+        "login": [{"path": "/login"}],
+        "requests": [{"name": "account", "path": "/account"}],
+    }
+    application_file = tmp_path / "application.yaml"
+    application_file.write_text(json.dumps(document("Application", "accounts", spec)))
+    with running_peer(tmp_path) as peer, redis(tmp_path) as redis_port:
+        service = shlex.join([sys.executable, deployed_service.__file__, str(port), str(redis_port), "sound"])
+        command = ["sh", "-c", f"echo start >> {tmp_path}/starts; exec {service}"]
+        result = run_scan(peer, f"--application={application_file}", "--check=startup", "--", *command)
+    assert [case.check for case in result.passed] == ["startup"]
+    assert (tmp_path / "starts").read_text().count("start") == 2

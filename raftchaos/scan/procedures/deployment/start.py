@@ -71,9 +71,14 @@ class StartProcedure:
     async def _sample_normal_responses(self) -> None:
         profiles = self._knowledge.working_profiles
         await self._service.ensure_working(*(profile.name for profile in profiles))
+        names = [profile.name for profile in profiles if not profile.writes and not is_health_check(profile)]
+        before_login = {name: (await self._service.send(name)).content for name in names}
+        # A login follows each start, and may change a value, such as the time of the last login.
+        self._target.expire_sessions()
         for profile in profiles:
-            if not profile.writes and not is_health_check(profile):
-                self._normal[profile.name] = StableContent.of([(await self._service.send(profile.name)).content])
+            await self._service.requests[profile.name].prepare()
+        for name in names:
+            self._normal[name] = StableContent.of([before_login[name], (await self._service.send(name)).content])
 
     async def _wait_until_listening(self, deadline: float) -> bool:
         while self._is_running() and now() < deadline:
