@@ -56,7 +56,7 @@ def plan(profile: RequestProfile, call: DistinctCall, knowledge: Knowledge) -> P
         yield _RETURNS_NO_DATA
     else:
         yield from faults.lasting_failures(profile, call)
-        if has_body and call.is_regular:
+        if has_body and call.is_regular and not call.name.startswith("HEAD "):
             yield _cut_reply(profile, call, _TRUNCATED_BYTES)
             yield _cut_reply(profile, call, 0)
 

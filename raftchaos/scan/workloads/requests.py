@@ -267,6 +267,8 @@ class RequestWorkload(Workload[Check, Trial, History]):
         )
 
     def attempts_allowed(self, trial: Trial) -> int:
+        if trial.has_fault("http_modify"):  # It has no effect on a reply without a body, however often it is tried.
+            return 1
         waits_for_background = trial.procedure in (Procedure.IDLE, Procedure.AWAIT_RELAY)
         return _MAX_ATTEMPTS if trial.preparation is Preparation.NONE and not waits_for_background else 1
 

@@ -58,3 +58,11 @@ def test_an_empty_reply_counts_only_if_the_call_is_needed_and_its_reply_is_parse
     assert isinstance(judge_last(usual, bad(), bad(), bad(), empty), Weakness)
     assert judge_last(usual, empty, empty, empty, empty) is empty_result.MAY_BE_DEGRADED
     assert judge_last(usual, bad(), bad(), response('{"answer": "y"}'), empty) is empty_result.MAY_BE_VALID
+
+
+def test_the_reply_to_head_has_no_body_to_cut() -> None:
+    request = profile("GET /rates", [call("payments", "HEAD /rates")])
+    request = replace(request, content=StableContent.of([Content.of("[1]")]))
+    trials = list(empty_result.plan(request, request.calls[0], knowledge_of(request)))
+    assert trials
+    assert all(isinstance(trial, Trial) and not trial.has_fault("http_modify") for trial in trials)
