@@ -53,11 +53,7 @@ class ProcessInspector:
         self._exchange_folder: Path | None = None
         self._numbers = itertools.count(1)
         self._jvm_stacks = JvmStacks()
-        self.command_words = frozenset(
-            re.split("[.:]", name)[0]
-            for word in " ".join(command.arguments).split()
-            for name in (os.path.basename(word), *re.findall("node_modules/@?([^/.]+)", word))
-        ) - {""}
+        self.command_words = command_words(command.arguments)
 
     @contextlib.contextmanager
     def hooks_installed(self) -> Iterator[None]:
@@ -106,6 +102,17 @@ class ProcessInspector:
         text = linecache.getline(str(path), frame.line) if os.path.isfile(path) else ""
         shown_path = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
         return SourceLine(str(shown_path), frame.line, frame.function, text) if text else None
+
+
+def command_words(arguments: Sequence[str]) -> frozenset[str]:
+    """Return the words of a command that may name the package of an installed application."""
+    names = [
+        name
+        for word in " ".join(arguments).split()
+        for name in (os.path.basename(word), *re.findall("node_modules/@?([^/.]+)", word))
+    ]
+    program_prefix = os.path.basename(arguments[0]).partition("_")[0]  # The package `shop` may install `shop_server`.
+    return frozenset(re.split("[.:]", name)[0] for name in (*names, program_prefix)) - {""}
 
 
 def _hook_variables(folder: Path, environment: Mapping[str, str]) -> dict[str, str]:

@@ -8,6 +8,7 @@ from raftchaos.proxy.calls.sql_literals import without_literals
 from raftchaos.scan.evidence.logs import TrialLogs, error_messages, logged_frames
 from raftchaos.scan.evidence.redaction import Redactor, secrets_in
 from raftchaos.scan.evidence.stacks import Frame, Origin, Snapshots, Stack, find_caller, waiting_stacks
+from raftchaos.scan.targets.process_inspector import command_words
 
 HANDLER = Frame("shop.py", 10, "cart")
 OTHER = Frame("shop.py", 20, "refresh")
@@ -104,3 +105,9 @@ def test_an_ordinary_error_and_the_structure_of_code_stay() -> None:
 )
 def test_a_statement_loses_its_literals(sql: str, mysql: bool, expected: str) -> None:
     assert without_literals(sql.encode(), mysql=mysql) == expected
+
+
+def test_only_the_name_of_the_program_may_begin_with_that_of_its_package():
+    words = command_words(["venv/bin/shop_server", "--config", "redis_settings.yaml"])
+    assert "shop" in words
+    assert "redis" not in words
