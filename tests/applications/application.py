@@ -54,10 +54,14 @@ class Application:
     prepare: Callable[[Client], None]
     """Logs the independent client in, and creates the data that the pages show."""
     pages: Mapping[str, Page]
-    experiments: Sequence[Experiment]
+    experiments: Sequence[Experiment] = ()
     session: Json = field(default_factory=dict)
     """The `login` and `headers` with which raftchaos logs in. The independent client does not use them."""
     ledger: Ledger | None = None
+    scanned_write: Json | None = None
+    """The request with which a scan creates a new record each time, if there is no ledger."""
+    finish_migrations: Callable[[Deployment], None] | None = None
+    """Does the work that a new installation leaves to the background, so that a scan and its replays see the same."""
 
 
 def application_document(application: Application, base_url: str) -> Json:

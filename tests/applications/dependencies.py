@@ -10,16 +10,19 @@ from pathlib import Path
 
 from raftchaos.subprocesses.ports import free_port
 from tests.applications.client import Client
-from tests.applications.installation import install_from_conda_forge
+from tests.applications.installation import install_from_conda_forge, install_server
 from tests.applications.processes import ProcessGroup, is_listening
 from tests.support.requirements import find_program
+from tests.support.services import real_servers
 
+MYSQL = "mysql"
 POSTGRESQL = "postgresql"
 REDIS = "redis"
 S3 = "s3"
 
 DATABASE_USER = "application"
 DATABASE_NAME = "postgres"
+MYSQL_DATABASE_NAME = "application"
 BUCKET = "application"
 S3_ACCESS_KEY = "application"
 S3_SECRET_KEY = "only-for-this-test"
@@ -40,6 +43,14 @@ def query(processes: ProcessGroup, port: int, statement: str) -> list[str]:
     """Run an SQL statement with psql, and return one line for each row."""
     options = ["--no-psqlrc", "--no-align", "--tuples-only", "--command", statement]
     return processes.run([find_program("psql"), *options, database_url(port)]).splitlines()
+
+
+def _start_mysql(processes: ProcessGroup) -> int:
+    programs = install_server(MYSQL)
+    port = processes.enter_context(real_servers.mysql(processes.folder, programs))
+    options = ["--no-defaults", "--host=127.0.0.1", f"--port={port}", "--user=root"]
+    processes.run([programs / "mysql", *options, f"--execute=CREATE DATABASE {MYSQL_DATABASE_NAME}"])
+    return port
 
 
 def _start_postgresql(processes: ProcessGroup) -> int:
@@ -92,6 +103,7 @@ def _start_seaweedfs(processes: ProcessGroup) -> int:
 
 
 STARTERS: dict[str, Callable[[ProcessGroup], int]] = {
+    MYSQL: _start_mysql,
     POSTGRESQL: _start_postgresql,
     REDIS: _start_redis,
     S3: _start_seaweedfs,

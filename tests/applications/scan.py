@@ -18,14 +18,28 @@ import yaml
 from raftchaos.subprocesses.ports import free_port
 from tests.applications import dependencies
 from tests.applications.application import PASSWORD, SECRETS_FOLDER, Application, Deployment, application_document
-from tests.applications.catalog import APPLICATIONS
+from tests.applications.catalog import SCANNED_APPLICATIONS
 from tests.applications.client import Client, UnexpectedResponse
+from tests.applications.experiments import LEDGER_RECORD, Json
 from tests.applications.processes import Interrupted, ProcessGroup, SuiteError, interrupted, is_listening
 
 _RAFTCHAOS = Path(sys.executable).with_name("raftchaos")
 _PASSED = 0
 _FAILED = 1
 _SCAN_TIMEOUT_SECONDS = 900.0
+
+
+def scanned_document(application: Application, base_url: str) -> Json:
+    """Return the Application document with the pages, and with a request that creates a new record each time."""
+    document = application_document(application, base_url)
+    requests = [request for request in document["spec"]["requests"] if request["name"] in application.pages]
+    if ledger := application.ledger:
+        record = {"name": "record", "path": ledger.write_path, "method": ledger.method, "body": ledger.body}
+        requests.append(json.loads(json.dumps(record).replace(LEDGER_RECORD, "${unique}")))
+    elif application.scanned_write:
+        requests.append({"name": "record", **application.scanned_write})
+    document["spec"]["requests"] = requests
+    return document
 
 
 def scan(application: Application, processes: ProcessGroup, report_file: Path) -> str:
@@ -37,6 +51,8 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
     processes.wait_until(lambda: is_listening(deployment.port), f"{application.name} listens")
     application.prepare(Client(deployment.port))
     server = processes.stop(application.name)
+    if application.finish_migrations:
+        application.finish_migrations(deployment)
 
     peer_address = f"127.0.0.1:{free_port()}"
     peer_settings = {
@@ -46,13 +62,7 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
         "data-dir": str(processes.folder / "peer"),
         "secrets": str(processes.folder / SECRETS_FOLDER),
     }
-    document = application_document(application, deployment.base_url)
-    document["spec"]["requests"] = [
-        request for request in document["spec"]["requests"] if request["name"] in application.pages
-    ]
-    if ledger := application.ledger:
-        record = {"name": "record", "path": ledger.write_path, "method": ledger.method, "body": ledger.body}
-        document["spec"]["requests"].append(json.loads(json.dumps(record).replace("{record}", "${unique}")))
+    document = scanned_document(application, deployment.base_url)
     (processes.folder / "peer.yaml").write_text(yaml.safe_dump(peer_settings))
     (processes.folder / "application.yaml").write_text(json.dumps(document, indent=2))
 
@@ -79,7 +89,7 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
 
 def main() -> int:
     """Scan the selected applications one after another, and return the exit code."""
-    names = [application.name for application in APPLICATIONS]
+    names = [application.name for application in SCANNED_APPLICATIONS]
     parser = argparse.ArgumentParser(prog="python -m tests.applications.scan", description=__doc__)
     parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
     parser.add_argument("--output", type=Path, default=Path("build/applications"), help="folder for the reports")
@@ -90,7 +100,7 @@ def main() -> int:
         signal.signal(number, lambda *_: interrupted.set())
     arguments.output.mkdir(parents=True, exist_ok=True)
     exit_code = 0
-    for application in APPLICATIONS:
+    for application in SCANNED_APPLICATIONS:
         if application.name not in (arguments.names or names):
             continue
         report_file = arguments.output.resolve() / f"{application.name}-scan.json"

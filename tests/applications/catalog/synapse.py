@@ -48,6 +48,11 @@ def _start(deployment: Deployment) -> None:
     deployment.processes.start("synapse", synapse)
 
 
+def _finish_migrations(deployment: Deployment) -> None:
+    options = ["--database-config", "homeserver.yaml", "--run-background-updates"]
+    deployment.processes.run([deployment.installation / "update_synapse_database", *options])
+
+
 def _prepare(client: Client) -> None:
     account = {"username": USER, "password": PASSWORD, "device_id": "INDEPENDENT", "auth": {"type": "m.login.dummy"}}
     registration = client.send("POST", f"{_API}/register", account)
@@ -60,6 +65,7 @@ APPLICATION = Application(
     install=functools.partial(install_from_pypi, "synapse"),
     start=_start,
     prepare=_prepare,
+    finish_migrations=_finish_migrations,
     session={
         "headers": {"Authorization": "Bearer ${token}"},
         "login": [

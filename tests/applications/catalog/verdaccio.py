@@ -10,7 +10,7 @@ from tests.applications import faults
 from tests.applications.application import BASIC_AUTHORIZATION, PASSWORD, PASSWORD_SECRET, USER, Application, Deployment
 from tests.applications.client import Client, Page
 from tests.applications.dependencies import BUCKET, S3, S3_ENVIRONMENT
-from tests.applications.experiments import Check, experiments
+from tests.applications.experiments import Check, Json, experiments
 from tests.applications.installation import install_from_npm
 from tests.support.requirements import find_program
 
@@ -39,15 +39,18 @@ def _start(deployment: Deployment) -> None:
 def _prepare(client: Client) -> None:
     account = client.send("PUT", _ACCOUNT, {"name": USER, "password": PASSWORD})
     client.headers["Authorization"] = f"Bearer {account.json()['token']}"
-    tarball = b"contents\n" * 10_000 + _LAST_LINE.encode()
-    version = {"name": "greeting", "version": "1.0.0", "dist": {"tarball": f"http://127.0.0.1:{client.port}{_TARBALL}"}}
-    package = {
-        "name": "greeting",
+    client.send("PUT", "/greeting", _package("greeting", b"contents\n" * 10_000 + _LAST_LINE.encode()))
+
+
+def _package(name: str, tarball: bytes) -> Json:
+    file_name = f"{name}-1.0.0.tgz"
+    version = {"name": name, "version": "1.0.0", "dist": {"tarball": f"http://127.0.0.1/{name}/-/{file_name}"}}
+    return {
+        "name": name,
         "dist-tags": {"latest": "1.0.0"},
         "versions": {"1.0.0": version},
-        "_attachments": {"greeting-1.0.0.tgz": {"data": base64.b64encode(tarball).decode(), "length": len(tarball)}},
+        "_attachments": {file_name: {"data": base64.b64encode(tarball).decode(), "length": len(tarball)}},
     }
-    client.send("PUT", "/greeting", package)
 
 
 APPLICATION = Application(
@@ -73,6 +76,7 @@ APPLICATION = Application(
         "tarball": Page(_TARBALL, _LAST_LINE),
         "whoami": Page("/-/whoami", USER),
     },
+    scanned_write={"path": "/package-${unique}", "method": "PUT", "body": _package("package-${unique}", b"contents")},
     experiments=[
         *experiments(S3, [faults.SLOW, faults.DOWN, faults.HANGS, faults.S3_UNAVAILABLE], "manifest"),
         *experiments(S3, [faults.SLOWER, faults.VERY_SLOW], "tarball"),

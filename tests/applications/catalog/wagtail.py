@@ -15,6 +15,7 @@ _URLS = """
 from django.urls import include, path
 urlpatterns = [path("admin/", include("wagtail.admin.urls")), path("", include("wagtail.urls"))]
 """
+_NEW_COLLECTION = "/admin/collections/add/"
 _DJANGO_APPS = ("auth", "contenttypes", "sessions", "messages", "staticfiles")
 
 
@@ -101,11 +102,18 @@ APPLICATION = Application(
                 "method": "POST",
                 "form": {"csrfmiddlewaretoken": "${csrf}", "username": USER, "password": PASSWORD_SECRET},
             },
+            # The login has changed the token.
+            {"path": _NEW_COLLECTION, "capture": {"editor_csrf": {"formField": "csrfmiddlewaretoken"}}},
         ]
     },
     pages={
         "home": Page("/", "Welcome to your new Wagtail site"),
         "editor": Page("/admin/pages/2/view_draft/", "Welcome to your new Wagtail site"),
+    },
+    scanned_write={
+        "path": _NEW_COLLECTION,
+        "method": "POST",
+        "form": {"csrfmiddlewaretoken": "${editor_csrf}", "name": "Photos", "parent": "1"},
     },
     experiments=[
         *experiments(POSTGRESQL, [faults.SLOW, faults.DOWN, faults.HANGS, faults.POSTGRESQL_CANCELS], "home"),

@@ -12,10 +12,11 @@ import pytest
 from raftchaos.cli.files import experiments_of, read_documents
 from tests.applications import client
 from tests.applications.application import Application, application_document
-from tests.applications.catalog import APPLICATIONS
+from tests.applications.catalog import APPLICATIONS, SCANNED_APPLICATIONS
 from tests.applications.client import INTERVAL_SECONDS, Observation
 from tests.applications.experiments import experiment_document
 from tests.applications.runner import Result
+from tests.applications.scan import scanned_document
 from tests.applications.summary import summarize
 from tests.applications.truth import FaultPeriod, Grade, Usage, Verdict, acceptable_verdicts, grade, page_evidence
 
@@ -124,3 +125,9 @@ def test_every_experiment_is_valid(application: Application, tmp_path: Path) -> 
         files.append(tmp_path / f"{experiment.name}.yaml")
         files[-1].write_text(json.dumps(experiment_document(experiment, base_url, application.ledger)))
     assert len(experiments_of(read_documents(tuple(files), ()))) == len(application.experiments)
+
+
+@pytest.mark.parametrize("application", SCANNED_APPLICATIONS, ids=lambda application: application.name)
+def test_every_scan_has_a_writing_request(application: Application) -> None:
+    requests = scanned_document(application, "http://127.0.0.1:3000")["spec"]["requests"]
+    assert {request["method"] for request in requests} - {"GET"}
