@@ -11,6 +11,7 @@ const fs = require("fs");
 const path = require("path");
 const { SourceMap } = require("module");
 const { fileURLToPath } = require("url");
+const { isDeepStrictEqual } = require("util");
 const { isMainThread } = require("worker_threads");
 
 const EXCHANGE_FOLDER = path.join(__dirname, "private");
@@ -29,9 +30,9 @@ const sourceMaps = new Map();
 let stopTracking = null;
 let answered = 0;
 
-function track(promise) {
+function track(promise, parent) {
   if (!isInRequest.getStore() || pending.size >= MAX_PROMISES) return;
-  const creation = { createdAt: Date.now() / 1000 };
+  const creation = { createdAt: Date.now() / 1000, parent: pending.get(parent) };
   const limit = Error.stackTraceLimit;
   Reflect.set(Error, "stackTraceLimit", MAX_FRAMES); // Unlike an assignment, this does not throw if `Error` is frozen.
   Error.captureStackTrace(creation, track);
@@ -70,11 +71,26 @@ function describe([, name, location, line, column]) {
   return { ...position, function: name || "", module: library ? library[1] : "", origin: library ? "library" : "project" };
 }
 
+// Every link of `query().then(...).catch(...)` gets the line of `query()`, because that is what it waits for.
+function framesOf({ stack, parent }) {
+  const lines = String(stack).split("\n");
+  const frames = lines.map((text) => FRAME.exec(text)).filter(Boolean).map(describe);
+  const builtins = lines.slice(0, lines.findIndex((text) => FRAME.test(text)));
+  const isLink = builtins.some((text) => text.includes("Promise.then"));
+  if (!isLink || !parent || !parent.frames || frames.length < 2) return frames;
+  const [own, caller] = frames;
+  const chainStart = parent.frames.find(
+    (frame, index) =>
+      frame.file === own.file && frame.function === own.function && isDeepStrictEqual(parent.frames[index + 1], caller),
+  );
+  return [chainStart || own, ...frames.slice(1)];
+}
+
 function snapshot() {
   try {
-    const stacks = [...pending.values()].map(({ stack, createdAt }) => {
-      const matches = String(stack).split("\n").map((text) => FRAME.exec(text));
-      return { frames: matches.filter(Boolean).map(describe), createdAt };
+    const stacks = [...pending.values()].map((creation) => {
+      creation.frames = framesOf(creation); // A parent is older, so it has its frames by now.
+      return { frames: creation.frames, createdAt: creation.createdAt };
     });
     return pending.size < MAX_PROMISES ? { stacks } : { error: "too many promises" };
   } catch (error) {

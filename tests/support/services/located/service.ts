@@ -39,6 +39,11 @@ route("/builder", async () => {
 route("/axios", async () => {
   await axios.get(`${process.env.PAYMENTS_URL}/rates`); // GET /axios
 });
+route("/chain", () => {
+  return cache.get("cart") // GET /chain
+    .then((cart: string) => [cart])
+    .finally(() => {});
+});
 route("/race", async () => {
   await Promise.race([fetch(`${process.env.PAYMENTS_URL}/rates`), pause(5000)]); // GET /race
 });
