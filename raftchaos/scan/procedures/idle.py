@@ -28,6 +28,8 @@ _MIN_FAULT_SECONDS: Final = 0.5
 """A fault outlasts an immediate retry or reconnection."""
 _PERIOD_MARGIN: Final = 1.5
 """The multiple of its period within which a poller is expected, which allows for jitter."""
+_POLLER_FAULT_SHARE: Final = 0.75
+"""The share of the timeout for which pollers fail. By default, it covers any period that `_WATCH_SECONDS` can show."""
 _MAX_COMPARED_REQUESTS: Final = 10
 
 
@@ -119,7 +121,7 @@ class IdleService:
 
         self._health.note_faults(trial)
         faults = await self._tracer.inject(trial.faults)
-        await self._tracer.watch(_cycle_seconds(work))
+        await self._tracer.watch(fault_seconds(work, self._knowledge.settings.timeout_seconds))
         await self._tracer.revert_all()
         took_effect = all(map(self._tracer.has_had_effect, faults))
         reverted_at = now()
@@ -202,6 +204,15 @@ class IdleService:
 def _cycle_seconds(work: Iterable[BackgroundCall]) -> float:
     """Return the time within which each of these calls is made."""
     return _MIN_FAULT_SECONDS + _PERIOD_MARGIN * max((call.period_seconds or 0.0 for call in work), default=0.0)
+
+
+def fault_seconds(work: Sequence[BackgroundCall], timeout_seconds: float) -> float:
+    """Return how long a fault of background work lasts.
+
+    A poller may give up after several failures. Its measured period varies, so that must not decide how many it meets.
+    """
+    has_poller = any(call.period_seconds is not None for call in work)
+    return max(_cycle_seconds(work), _POLLER_FAULT_SHARE * timeout_seconds if has_poller else 0.0)
 
 
 def _has_lost_content(before: Outcome, after: Outcome) -> bool:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from raftchaos.model.calls import Call
-from raftchaos.scan.planning.background import BackgroundLog, periodic_calls
+from raftchaos.scan.planning.background import BackgroundCall, BackgroundLog, periodic_calls
+from raftchaos.scan.procedures.idle import fault_seconds
 from tests.support.scan_traces import call
 
 
@@ -30,3 +31,8 @@ def test_only_a_call_that_goes_on_is_periodic(earlier: list[float], idle: list[f
         return [call("redis", "GET", started_at=start) for start in starts]
 
     assert [found.period_seconds for found in periodic_calls(calls(idle), calls(earlier), end=13)] == periods
+
+
+def test_a_replay_that_measures_another_period_has_a_fault_of_the_same_length() -> None:
+    poll = call("postgresql", "SELECT jobs")
+    assert fault_seconds([BackgroundCall(poll, 1.0)], 10.0) == fault_seconds([BackgroundCall(poll, 4.0)], 10.0)
