@@ -11,6 +11,7 @@ import json
 import signal
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import yaml
@@ -87,35 +88,40 @@ def scan(application: Application, processes: ProcessGroup, report_file: Path) -
     return output
 
 
+def _scan_and_print(application: Application, output_folder: Path) -> bool:
+    """Return whether the scan had a verdict, and each of its findings was replayed."""
+    report_file = output_folder / f"{application.name}-scan.json"
+    with tempfile.TemporaryDirectory(prefix=f"raftchaos-{application.name}-") as folder_name:
+        folder = Path(folder_name)
+        folder.chmod(0o711)  # PostgreSQL may run as another user.
+        try:
+            with ProcessGroup(folder) as processes:
+                print(f"==== {application.name}\n{scan(application, processes, report_file)}", flush=True)
+        except Interrupted:
+            return False
+        except (SuiteError, UnexpectedResponse, OSError) as error:
+            print(f"{application.name} could not be scanned: {error}", file=sys.stderr, flush=True)
+            return False
+    return True
+
+
 def main() -> int:
-    """Scan the selected applications one after another, and return the exit code."""
+    """Scan the selected applications, and return the exit code."""
     names = [application.name for application in SCANNED_APPLICATIONS]
     parser = argparse.ArgumentParser(prog="python -m tests.applications.scan", description=__doc__)
     parser.add_argument("names", nargs="*", help=f"scan only these of {', '.join(names)}")
     parser.add_argument("--output", type=Path, default=Path("build/applications"), help="folder for the reports")
+    parser.add_argument("--jobs", type=int, default=1, help="number of applications that are scanned at the same time")
     arguments = parser.parse_args()
     if unknown_names := set(arguments.names) - set(names):
         parser.error(f"there is no application {', '.join(sorted(unknown_names))}")
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: interrupted.set())
     arguments.output.mkdir(parents=True, exist_ok=True)
-    exit_code = 0
-    for application in SCANNED_APPLICATIONS:
-        if application.name not in (arguments.names or names):
-            continue
-        report_file = arguments.output.resolve() / f"{application.name}-scan.json"
-        with tempfile.TemporaryDirectory(prefix=f"raftchaos-{application.name}-") as folder_name:
-            folder = Path(folder_name)
-            folder.chmod(0o711)  # PostgreSQL may run as another user.
-            try:
-                with ProcessGroup(folder) as processes:
-                    print(f"==== {application.name}\n{scan(application, processes, report_file)}", flush=True)
-            except Interrupted:
-                return 2
-            except (SuiteError, UnexpectedResponse, OSError) as error:
-                print(f"{application.name} could not be scanned: {error}", file=sys.stderr, flush=True)
-                exit_code = 2
-    return exit_code
+    selected = [application for application in SCANNED_APPLICATIONS if application.name in (arguments.names or names)]
+    with ThreadPoolExecutor(arguments.jobs) as pool:
+        scans = [pool.submit(_scan_and_print, application, arguments.output.resolve()) for application in selected]
+    return 0 if all(finished.result() for finished in scans) else 2
 
 
 if __name__ == "__main__":
