@@ -32,6 +32,9 @@ _QUICK_TRIAL_SECONDS: Final = 0.5
 """A reproduction that takes less than this is made twice, which rules out most coincidences at little cost."""
 _MAX_FAILED_REPRODUCTIONS: Final = 2
 """How often a weakness that does not reproduce is tried in one kind of trial of a request, before it is given up."""
+_REPLAY_REPRODUCTIONS: Final = 6
+_REPLAY_REPRODUCTION_SECONDS: Final = 20.0
+"""A scan has many trials in which to confirm a weakness. A replay has one, so it tries again within these limits."""
 _LOCATING_SECONDS: Final = 30.0
 """The time for all source locations, in addition to the budget. Each takes about half a second."""
 
@@ -79,6 +82,7 @@ class Engine:
             self._agenda = Agenda(workload, checks, self._coverage)
         else:
             self._agenda = ReplayAgenda(workload, checks, self._coverage, replay)
+        self._max_reproductions = 1 if replay is None else _REPLAY_REPRODUCTIONS
         self._canceled = asyncio.Event()
         self._attempts: Counter[bytes] = Counter()
         self._disturbed_dependencies: set[str] = set()
@@ -267,9 +271,13 @@ class Engine:
         similar_trials = (key, history.trial.site.request, self._workload.kind_of(history.trial))
         if self._failed_reproductions[similar_trials] >= _MAX_FAILED_REPRODUCTIONS:
             return Gap.NOT_REPRODUCED
-        reproduction = await self._reproduce(check, history, judgment)
-        if reproduction is _Reproduction.CONFIRMED:
-            return judgment
+        deadline = now() + _REPLAY_REPRODUCTION_SECONDS
+        for _ in range(self._max_reproductions):
+            reproduction = await self._reproduce(check, history, judgment)
+            if reproduction is _Reproduction.CONFIRMED:
+                return judgment
+            if now() >= deadline:
+                break
         self._failed_reproductions[similar_trials] += 1
         # A weakness that disappears when the service is given more time was only a delay.
         if judgment.grace_seconds and reproduction is _Reproduction.REFUTED:

@@ -35,7 +35,7 @@ from raftchaos.scan.check import BaseCheck, Check, Evidence, Weakness
 from raftchaos.scan.engine import Engine
 from raftchaos.scan.history.outcomes import Outcome, OutcomeKind
 from raftchaos.scan.history.requests import History
-from raftchaos.scan.planning.faults import hang
+from raftchaos.scan.planning.faults import hang, outage
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures import health, idle, in_flight, learn, repeated_failures, send
 from raftchaos.scan.procedures.learn import Period, WarmUp
@@ -400,6 +400,17 @@ async def test_a_replay_runs_its_trial_even_if_no_measurement_calls_for_it(depen
     trial = hang(profile("GET /cart", []), "a")
     result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], replay=Replay.of("timeout", trial)).run()
     assert (fingerprints(result), result.trials) == ({"timeout:a"}, 1)
+
+
+async def test_a_replay_tries_again_if_one_repetition_misses_the_weakness(dependencies: Dependencies) -> None:
+    failure_statuses = itertools.chain([401, 503], itertools.repeat(401))
+
+    async def cart() -> int:
+        return 200 if await dependencies.call("a") else next(failure_statuses)
+
+    replay = Replay.of("wrong_status", outage(profile("GET /cart", []), ["a"]))
+    result = await engine_for(dependencies, [Endpoint("GET /cart", cart)], replay=replay).run()
+    assert [finding.check for finding in result.findings] == ["wrong_status"]
 
 
 async def test_a_replay_does_not_pass_by_other_trials_than_its_own(dependencies: Dependencies) -> None:
