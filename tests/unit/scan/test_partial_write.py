@@ -71,6 +71,8 @@ def test_a_note_does_not_say_that_a_commit_failed_if_only_its_reply_was_lost():
     commit = Site("POST /transfers", "postgresql", "COMMIT")
     leftover = Leftover(commit, (("postgresql", "INSERT debits"),), is_reply_lost=True)
     assert "when COMMIT got no reply from postgresql" in _describe_leftover(leftover)
+
+
 def test_the_note_leaves_out_a_background_write_that_coincides_with_the_request():
     debit, credit = (call("postgresql", name) for name in WRITES)
     request = profile("POST /transfers", [debit, credit])
